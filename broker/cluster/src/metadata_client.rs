@@ -5,9 +5,10 @@
 
 use super::identity::BrokerIdentity;
 use super::lineage::{Lineage, MetadataSuperseded};
-use super::metadata::command::{Answer, Command, Refusal, UNASSIGNED};
+use super::metadata::command::{Answer, Command, Duty, Refusal, UNASSIGNED};
 use super::metadata::level::FeatureLevel;
 use super::metadata::machine::{Metadata, Outgrown, View, encode};
+use super::metadata::stale_plans::{assigns_replicas, stale_broker};
 use super::metadata::state::ClusterState;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -16,7 +17,7 @@ use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{self as rpc, ProposeRequest, ProposeResponse};
 use logd_replication::peers::{PeerAddress, PeerClient, Peers, RpcError};
-use logd_replication::raft::{DiskId, Group, Proposal, ProposeError};
+use logd_replication::raft::{DiskId, Group, Pending, Proposal, ProposeError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,6 +67,9 @@ pub struct MetadataClient {
     view: View,
     peers: Peers,
     compaction_error: Mutex<Option<ProposeError>>,
+    /// The brokers whose removal may be in the log, but is not applied. Locked from a command's check until it is
+    /// queued, so that no removal comes between the two.
+    removing: tokio::sync::Mutex<Vec<i32>>,
 }
 
 impl MetadataClient {
@@ -85,6 +89,7 @@ impl MetadataClient {
             view,
             peers,
             compaction_error: Mutex::default(),
+            removing: tokio::sync::Mutex::default(),
         }
     }
 
@@ -281,6 +286,13 @@ impl MetadataClient {
         let role = self.group.role();
         let state = self.view();
         match state.admits(command) {
+            Ok(())
+                if assigns_replicas(command) || matches!(command, Command::RemoveBroker { .. }) =>
+            {
+                let appending = self.append_unless_stale(command, payload);
+                let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, appending).await;
+                outcome.unwrap_or(Err(ProposeError::Unknown))
+            }
             Ok(()) => append(&self.group, payload).await,
             Err(why) if role.serving => {
                 Ok((Answer::Refused(Refusal::AboveLevel(why)), state.applied))
@@ -289,6 +301,43 @@ impl MetadataClient {
                 leader: role.leader,
             }),
         }
+    }
+
+    /// Orders replica assignments and broker removals. An assignment after a removal is refused here, and a
+    /// removal after an assignment is refused when it is applied.
+    async fn append_unless_stale(
+        &self,
+        command: &Command,
+        payload: Bytes,
+    ) -> Result<(Answer, u64), ProposeError> {
+        let mut removing = self.removing.lock().await;
+        let role = self.group.role();
+        if !role.serving {
+            return Err(ProposeError::NotLeader {
+                leader: role.leader,
+            });
+        }
+        let state = self.view();
+        removing.retain(|node| state.duty(*node) == Duty::Leaving);
+        if let Some(node) = stale_broker(&state, command, &removing) {
+            return Ok((Answer::Refused(Refusal::UnknownBroker(node)), state.applied));
+        }
+        if let Command::RemoveBroker { node } = command {
+            if state.duty(*node) != Duty::Leaving {
+                let (node, partitions) = (*node, state.partitions_on(*node));
+                return Ok((
+                    Answer::Refused(Refusal::StillNeeded { node, partitions }),
+                    state.applied,
+                ));
+            }
+            if !removing.contains(node) {
+                removing.push(*node);
+            }
+        }
+        let proposal = Proposal::data(payload, 1, -1);
+        let pending = self.group.propose_in_term(proposal, role.term).await?;
+        drop(removing);
+        await_answer(pending).await
     }
 
     /// Waits while the level is about to rise to what a command needs, for example when the last
@@ -497,7 +546,10 @@ pub(super) async fn propose_locally(
 }
 
 async fn append(group: &Group<Metadata>, payload: Bytes) -> Result<(Answer, u64), ProposeError> {
-    let pending = group.propose(Proposal::data(payload, 1, -1)).await?;
+    await_answer(group.propose(Proposal::data(payload, 1, -1)).await?).await
+}
+
+async fn await_answer(pending: Pending) -> Result<(Answer, u64), ProposeError> {
     let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, pending)
         .await
         .map_err(|_| ProposeError::Unknown)??;

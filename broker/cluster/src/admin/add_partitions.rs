@@ -242,7 +242,12 @@ impl TopicAdmin {
                 Ok(Some(added))
             }
             Ok(Answer::Refused(Refusal::UnknownTopic)) => Err(CreatePartitionsError::UnknownTopic),
-            Ok(Answer::Refused(why @ (Refusal::UnknownBroker(_) | Refusal::Witness(_)))) => {
+            Ok(Answer::Refused(Refusal::UnknownBroker(node))) => {
+                Err(CreatePartitionsError::Unavailable(format!(
+                    "broker {node} was decommissioned or replaced while the replicas were assigned; try again"
+                )))
+            }
+            Ok(Answer::Refused(why @ Refusal::Witness(_))) => {
                 Err(CreatePartitionsError::InvalidAssignment(why.to_string()))
             }
             Ok(Answer::Refused(why)) => {

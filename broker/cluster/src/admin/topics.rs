@@ -448,6 +448,11 @@ impl TopicAdmin {
         match self.metadata.propose(Command::CreateTopic(record)).await {
             Ok(Answer::Refused(Refusal::TopicExists)) => Err(CreateTopicError::Exists(name)),
             Ok(Answer::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
+            Ok(Answer::Refused(Refusal::UnknownBroker(node))) => {
+                Err(CreateTopicError::Unavailable(format!(
+                    "broker {node} was decommissioned or replaced while the replicas were assigned; try again"
+                )))
+            }
             Ok(Answer::Refused(why @ Refusal::Witness(_))) => {
                 Err(CreateTopicError::InvalidAssignment(why.to_string()))
             }

@@ -23,6 +23,7 @@ pub(super) mod register;
 pub(super) mod remote;
 pub(super) mod remote_state;
 mod single_copy;
+pub(super) mod stale_plans;
 pub(super) mod state;
 pub(super) mod targets;
 mod topic_id;

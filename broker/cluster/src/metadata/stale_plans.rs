@@ -1,0 +1,111 @@
+//! Detects replica assignments that were planned before a broker was removed, or its disk replaced.
+//!
+//! The controller checks before it appends a command. A check in `apply` would make the state differ between releases.
+
+use super::command::{Command, MirrorCommand, RemoteCommand, TopicRecord};
+use super::state::ClusterState;
+use std::collections::BTreeMap;
+
+/// Whether [`stale_broker`] applies to a command. Reassignments are fully checked by `apply`.
+pub(crate) fn assigns_replicas(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::CreateTopic(_)
+            | Command::Mirror(MirrorCommand::CreateTopic { .. })
+            | Command::Remote(RemoteCommand::Restore { .. })
+            | Command::AddPartitions(_)
+            | Command::Recover(_)
+    )
+}
+
+/// A broker that would get a replica, but is not registered with the planned disk. `removing` counts as removed.
+/// The retry of a command that has taken effect passes.
+pub(crate) fn stale_broker(
+    state: &ClusterState,
+    command: &Command,
+    removing: &[i32],
+) -> Option<i32> {
+    let among = |partitions: &[Vec<i32>], disks: &BTreeMap<i32, u64>| {
+        partitions.iter().flatten().copied().find(|node| {
+            let broker = state.brokers.get(node).filter(|_| !removing.contains(node));
+            broker.is_none_or(|b| disks.get(node).is_some_and(|disk| *disk != b.replica))
+        })
+    };
+    let in_topic = |record: &TopicRecord| {
+        among(&record.partitions, &record.disks)
+            .filter(|_| !state.topics.contains_key(&record.id.0))
+    };
+    match command {
+        Command::CreateTopic(record) => in_topic(record),
+        Command::Mirror(MirrorCommand::CreateTopic { record, .. }) => in_topic(record),
+        Command::Remote(RemoteCommand::Restore { topics, .. }) => {
+            topics.iter().find_map(|(record, _)| in_topic(record))
+        }
+        Command::AddPartitions(added) => {
+            let count = state.topics.get(&added.topic.0)?.partitions.len();
+            among(&added.partitions, &added.disks).filter(|_| count as i32 == added.first)
+        }
+        Command::Recover(forced) => among(std::slice::from_ref(&forced.target), &BTreeMap::new()),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::command::{Addition, Duty, TopicId};
+    use crate::metadata::register::tests::broker;
+    use crate::metadata::targets::tests::cluster;
+    use logd_proto::Uuid;
+
+    /// Commands that assign a partition to brokers 1 and 4.
+    fn plans() -> [Command; 3] {
+        let record = TopicRecord {
+            disks: BTreeMap::from([(1, 10), (4, 40)]),
+            ..TopicRecord::new(Uuid::from_bytes([2; 16]), "new".into(), vec![vec![1, 4]])
+        };
+        [
+            Command::CreateTopic(record.clone()),
+            Command::Mirror(MirrorCommand::CreateTopic {
+                record: Box::new(record.clone()),
+                replaces: None,
+            }),
+            Command::AddPartitions(Addition {
+                topic: TopicId(Uuid::from_bytes([1; 16])),
+                first: 1,
+                partitions: record.partitions,
+                disks: record.disks,
+            }),
+        ]
+    }
+
+    #[test]
+    fn a_plan_is_stale_from_the_proposal_of_its_brokers_removal() {
+        for plan in plans() {
+            let mut state = cluster(&[1]);
+            state.apply(Command::SetDuty {
+                node: 4,
+                duty: Duty::Leaving,
+            });
+            assert!(assigns_replicas(&plan));
+            assert_eq!(stale_broker(&state, &plan, &[3]), None);
+            assert_eq!(stale_broker(&state, &plan, &[4]), Some(4));
+            state.apply(Command::RemoveBroker { node: 4 });
+            assert_eq!(stale_broker(&state, &plan, &[]), Some(4));
+        }
+    }
+
+    #[test]
+    fn a_plan_for_a_replaced_disk_is_stale_unless_it_has_taken_effect() {
+        let mut state = cluster(&[1]);
+        state.apply(Command::RegisterBroker(broker(41, 1, "b4:1")));
+        assert_eq!(
+            plans().map(|plan| stale_broker(&state, &plan, &[])),
+            [Some(4); 3]
+        );
+        for plan in plans() {
+            state.apply(plan.clone());
+            assert_eq!(stale_broker(&state, &plan, &[]), None);
+        }
+    }
+}
