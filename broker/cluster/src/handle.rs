@@ -211,6 +211,7 @@ impl Cluster {
                 metadata: metadata.clone(),
             }),
             acknowledged: Arc::new(AcknowledgedPositions {
+                stale_disk_check: context.stale_disk_check.clone(),
                 metadata: metadata.clone(),
                 peers: peers.clone(),
                 detector: detector.clone(),
@@ -280,6 +281,8 @@ impl Cluster {
         tasks.spawn(self.lifecycle.clone().poll_for_removal());
         tasks.spawn(self.controller.clone().maintain_quorum());
         tasks.spawn(self.acknowledged.clone().report_to_peers());
+        let stale_disk_check = self.acknowledged.stale_disk_check.clone();
+        tasks.spawn(stale_disk_check.clean_up_markers(self.metadata.clone()));
         tasks.spawn(self.metadata.clone().compact_periodically());
     }
 

@@ -1,5 +1,6 @@
 //! Reports to each connecting peer the log positions that it has acknowledged, for its `stale_disk` check.
 
+use super::stale_disk::StaleDiskCheck;
 use crate::metadata::machine::METADATA_TOPIC;
 use crate::metadata_client::MetadataClient;
 use bytes::Bytes;
@@ -27,6 +28,7 @@ pub struct AcknowledgedPositions {
     pub(crate) peers: Peers,
     pub(crate) detector: FailureDetector,
     pub(crate) registry: Arc<Registry>,
+    pub(crate) stale_disk_check: Arc<StaleDiskCheck>,
 }
 
 impl AcknowledgedPositions {

@@ -158,6 +158,11 @@ pub fn end(data_dir: &DataDir, key: LogKey) {
     }
 }
 
+/// The topics that have marker files.
+pub(super) fn topics(data_dir: &DataDir) -> io::Result<BTreeSet<[u8; 16]>> {
+    notes::topics(data_dir, FOLDER)
+}
+
 /// Forgets all that is noted of these topics, which are deleted.
 ///
 /// # Errors

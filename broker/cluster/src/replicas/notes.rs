@@ -72,6 +72,18 @@ pub(super) fn sync(data_dir: &DataDir, folder: &str) -> io::Result<()> {
     }
 }
 
+/// The topics that have notes of a kind.
+pub(super) fn topics(data_dir: &DataDir, folder: &str) -> io::Result<BTreeSet<[u8; 16]>> {
+    let names = match data_dir.fs.read_dir(&data_dir.root.join(folder)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
+        names => names?,
+    };
+    let ids = names
+        .iter()
+        .filter_map(|name| u128::from_str_radix(name.split_once('-')?.0, 16).ok());
+    Ok(ids.map(u128::to_be_bytes).collect())
+}
+
 /// Removes every note of a kind about replicas of these topics. Durable on return.
 ///
 /// # Errors
@@ -90,7 +102,10 @@ pub(super) fn forget_topics(
     for name in notes {
         let topic = name.split('-').next();
         if topic.is_some_and(|topic| topics.contains(topic)) {
-            data_dir.fs.remove_file(&folder.join(&name))?;
+            match data_dir.fs.remove_file(&folder.join(&name)) {
+                Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
         }
     }
     data_dir.fs.sync_dir(&folder)

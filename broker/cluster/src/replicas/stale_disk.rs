@@ -10,21 +10,29 @@
 
 use super::heal;
 use crate::data_dir::DataDir;
+use crate::metadata::machine::METADATA_TOPIC;
+use crate::metadata::state::ClusterState;
+use crate::metadata_client::MetadataClient;
 use logd_base::watch;
+use logd_proto::Uuid;
 use logd_proto::rpc::v1 as rpc;
 use logd_replication::peers::{FailureDetector, PeerState, PeerStates};
-use logd_replication::raft::DiskId;
+use logd_replication::raft::{DiskId, off_the_loop};
 use logd_storage::{Disk, LogKey};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Instant;
-use tracing::warn;
+use tracing::{debug, info, warn};
 
 /// How long a start waits for what peers remember of it.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+const CLEANUP_RETRY_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Whether this disk may vote.
 pub struct StaleDiskCheck {
@@ -34,6 +42,7 @@ pub struct StaleDiskCheck {
     peer_states: Mutex<Option<watch::Receiver<PeerStates>>>,
     reported: Mutex<BTreeSet<DiskId>>,
     done: AtomicBool,
+    marker_written: Notify,
 }
 
 impl std::fmt::Debug for StaleDiskCheck {
@@ -51,6 +60,7 @@ impl StaleDiskCheck {
             peer_states: Mutex::default(),
             reported: Mutex::default(),
             done: AtomicBool::new(false),
+            marker_written: Notify::new(),
         })
     }
 
@@ -102,12 +112,56 @@ impl StaleDiskCheck {
         if last >= acknowledged || self.done.load(Ordering::Acquire) {
             return;
         }
-        warn!(log = %key, last, acknowledged, "this log lacks entries that it had acknowledged (an older copy of the disk?); the replica will not vote \
+        if key.topic != METADATA_TOPIC && self.disk.log(key).is_none() {
+            info!(log = %key, acknowledged, "a peer reports a log that this disk lacks; unless it was deleted or reassigned, the replica will not vote \
+                 until it has caught up");
+        } else {
+            warn!(log = %key, last, acknowledged, "this log lacks entries that it had acknowledged (an older copy of the disk?); the replica will not vote \
              until it has caught up");
+        }
         if let Err(error) = heal::set_floor(&self.data_dir, key, acknowledged) {
             warn!(%error, "cannot write the stale replica's marker file; the voting restriction will not survive a restart");
         }
         raise_floor(key, acknowledged);
+        self.marker_written.notify_one();
+    }
+
+    /// Removes the marker files of deleted topics, at the start and whenever one was written.
+    ///
+    /// A lagging peer can report a topic that this broker has already deleted. Its marker must be written all the
+    /// same, because an old disk's metadata lacks new topics too.
+    pub(crate) async fn clean_up_markers(self: Arc<Self>, metadata: Arc<MetadataClient>) {
+        loop {
+            while let Err(error) = self.remove_orphaned_markers(&metadata).await {
+                debug!(%error, "the removal of deleted topics' marker files is postponed");
+                tokio::time::sleep(CLEANUP_RETRY_BACKOFF).await;
+            }
+            self.marker_written.notified().await;
+        }
+    }
+
+    async fn remove_orphaned_markers(&self, metadata: &MetadataClient) -> io::Result<()> {
+        let data_dir = self.data_dir.clone();
+        let mut topics = off_the_loop(move || heal::topics(&data_dir)).await??;
+        self.retain_orphans(&mut topics, &metadata.view());
+        if topics.is_empty() {
+            return Ok(());
+        }
+        // These topics were created before the barrier, so those that are unknown after it are deleted.
+        metadata.read_barrier().await.map_err(io::Error::other)?;
+        self.retain_orphans(&mut topics, &metadata.view());
+        let data_dir = self.data_dir.clone();
+        off_the_loop(move || heal::forget_topics(&data_dir, &topics)).await?
+    }
+
+    /// Keeps the topics that are not in `state` and have no log on this disk.
+    fn retain_orphans(&self, topics: &mut BTreeSet<[u8; 16]>, state: &ClusterState) {
+        topics.retain(|id| {
+            *id != METADATA_TOPIC && !state.topics.contains_key(&Uuid::from_bytes(*id))
+        });
+        for log in self.disk.logs() {
+            topics.remove(&log.topic);
+        }
     }
 }
 
@@ -117,4 +171,36 @@ fn key_of(group: Option<&rpc::GroupId>) -> Option<LogKey> {
         topic: <[u8; 16]>::try_from(&group.topic_id[..]).ok()?,
         partition: group.partition,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::targets::tests::cluster;
+    use futures_util::FutureExt;
+    use logd_replication::test_support::disk_at;
+    use logd_storage::LogOptions;
+
+    #[tokio::test]
+    async fn only_a_marker_without_a_topic_or_a_log_is_orphaned() {
+        let dir = tempfile::tempdir().unwrap();
+        let check = StaleDiskCheck::new(disk_at(dir.path()), DataDir::local(dir.path()));
+        let (known, on_disk, deleted) = ([1; 16], [2; 16], 0xabc_u128.to_be_bytes());
+        let key = |topic| LogKey {
+            topic,
+            partition: 0,
+        };
+        let _log = check
+            .disk
+            .open_log(key(on_disk), LogOptions::default())
+            .unwrap();
+        for topic in [METADATA_TOPIC, known, on_disk, deleted] {
+            check.compare(key(topic), 5, |_, floor| assert_eq!(floor, 5));
+        }
+        assert!(check.marker_written.notified().now_or_never().is_some());
+        let mut topics = heal::topics(&check.data_dir).unwrap();
+        assert_eq!(topics.len(), 4);
+        check.retain_orphans(&mut topics, &cluster(&[1]));
+        assert_eq!(topics, BTreeSet::from([deleted]));
+    }
 }
