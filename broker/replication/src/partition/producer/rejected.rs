@@ -12,6 +12,9 @@ use tokio::time::Instant;
 /// A producer that has not retried a batch after this long is told of the gap.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Producers retry in order. One that repeats a batch for this long, and no earlier one, has no earlier one left.
+const REPEAT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Further producers are told of the gap at once.
 const PRODUCERS_MAX: usize = 1_024;
 
@@ -20,11 +23,25 @@ struct ProducerRejections {
     epoch: i16,
     /// First sequences, and when each was last rejected. Retries of later batches must not extend a missing one's timeout.
     batches: VecDeque<(i32, Instant)>,
+    /// An unknown producer's batches that wait for an earlier one, and since when no earlier one has arrived.
+    waiting: VecDeque<(i32, Instant)>,
 }
 
 impl ProducerRejections {
     fn expire(&mut self, now: Instant) {
         self.batches.retain(|(_, at)| *at + RETRY_TIMEOUT > now);
+    }
+
+    /// Notes that the batch at `first` waits, and returns since when.
+    fn waiting_since(&mut self, first: i32, now: Instant) -> Instant {
+        if let Some((_, since)) = self.waiting.iter().find(|(other, _)| *other == first) {
+            return *since;
+        }
+        if self.waiting.len() == 2 * REMEMBERED_BATCHES {
+            self.waiting.pop_front();
+        }
+        self.waiting.push_back((first, now));
+        now
     }
 }
 
@@ -48,7 +65,9 @@ impl RejectedBatches {
         if producer.epoch != batch.epoch {
             producer.epoch = batch.epoch;
             producer.batches.clear();
+            producer.waiting.clear();
         }
+        producer.waiting.retain(|(first, _)| *first <= batch.first);
         producer.expire(now);
         producer.batches.retain(|(first, _)| *first != batch.first);
         // All in-flight batches may be rejected, and their retries too.
@@ -64,6 +83,7 @@ impl RejectedBatches {
             return;
         };
         producer.batches.retain(|(first, _)| *first != batch.first);
+        producer.waiting.clear();
         if producer.batches.is_empty() || producer.epoch != batch.epoch {
             self.by_id.remove(&batch.producer_id);
         }
@@ -71,7 +91,7 @@ impl RejectedBatches {
 
     /// The first sequence of a rejected batch that explains the gap before `batch`.
     pub fn missing(
-        &self,
+        &mut self,
         found: SequenceMatch,
         batch: &BatchSequence,
         now: Instant,
@@ -81,10 +101,19 @@ impl RejectedBatches {
             SequenceMatch::UnknownProducer => 0..=batch.first - 1,
             _ => return None,
         };
-        let producer = self.by_id.get(&batch.producer_id);
-        let mut batches = producer.filter(|p| p.epoch == batch.epoch)?.batches.iter();
+        let producer = self.by_id.get_mut(&batch.producer_id);
+        let producer = producer.filter(|p| p.epoch == batch.epoch)?;
+        let mut batches = producer.batches.iter();
         let missing = batches.find(|(first, at)| gap.contains(first) && *at + RETRY_TIMEOUT > now);
-        missing.map(|(first, _)| *first)
+        let missing = missing?.0;
+        // Another leader may have committed the missing batch. Once the producer has expired, no state shows that.
+        if found == SequenceMatch::UnknownProducer
+            && producer.waiting_since(batch.first, now) + REPEAT_TIMEOUT <= now
+        {
+            producer.batches.retain(|(first, _)| !gap.contains(first));
+            return None;
+        }
+        Some(missing)
     }
 }
 
@@ -131,6 +160,31 @@ mod tests {
         rejected.insert(&batch(0, 4), now);
         assert_eq!(rejected.missing(unknown, &batch(0, 5), now), Some(4));
         assert_eq!(rejected.missing(unknown, &batch(0, 4), now), None);
+    }
+
+    #[test]
+    fn an_expired_producer_resumes_if_another_leader_committed_the_rejected_batch() {
+        let (mut rejected, start) = (RejectedBatches::default(), Instant::now());
+        let unknown = SequenceMatch::UnknownProducer;
+        rejected.insert(&batch(0, 4), start);
+        for (half, missing) in [(0, Some(4)), (1, Some(4)), (2, None)] {
+            let now = start + REPEAT_TIMEOUT * half / 2;
+            assert_eq!(rejected.missing(unknown, &batch(0, 5), now), missing);
+            rejected.insert(&batch(0, 5), now);
+        }
+    }
+
+    #[test]
+    fn neither_slow_retries_nor_delayed_batches_overtake_a_rejected_one() {
+        let (mut rejected, mut now) = (RejectedBatches::default(), Instant::now());
+        let unknown = SequenceMatch::UnknownProducer;
+        for _ in 0..3 {
+            rejected.insert(&batch(0, 0), now);
+            for first in [1, 2] {
+                now += 2 * REPEAT_TIMEOUT;
+                assert_eq!(rejected.missing(unknown, &batch(0, first), now), Some(0));
+            }
+        }
     }
 
     #[test]
