@@ -19,11 +19,15 @@ pub trait ShareHost: Send + Sync {
     }
     fn random(&self) -> u64;
     fn settings(&self, group: &str) -> ShareSettings;
-    /// After it succeeds, [`Self::settings`] has every change to a group that was confirmed before the call.
+    /// After it succeeds, this broker has every change to a group's settings or to the topics that was confirmed before the call.
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), String>>;
     fn max_sessions(&self) -> usize;
     /// A topic's id and number of partitions.
     fn topic(&self, name: &str) -> Option<(Uuid, i32)>;
+    /// Whether this broker's metadata has no topic with this id. The default suits a host that deletes none.
+    fn lacks_topic(&self, _id: &Uuid) -> bool {
+        false
+    }
 }
 
 pub struct BrokerContext {
@@ -67,5 +71,9 @@ impl ShareHost for BrokerContext {
         let view = self.cluster.view();
         let topic = view.topic(name)?;
         Some((topic.id, topic.partitions.len().try_into().ok()?))
+    }
+
+    fn lacks_topic(&self, id: &Uuid) -> bool {
+        !self.cluster.view().topics.contains_key(id)
     }
 }

@@ -234,7 +234,7 @@ impl ShareCoordinator {
         all
     }
 
-    /// State that a shard fails to drop is never served, because no topic has that id. It goes with its group.
+    /// State that a shard fails to drop is never served, because no topic has that id. The next load drops it.
     pub async fn topics_deleted(&self, topics: &BTreeSet<Uuid>) {
         for partition in self.0.led_partitions() {
             let message = Message::TopicsDeleted(topics.clone());

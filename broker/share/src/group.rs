@@ -132,6 +132,12 @@ impl ShareGroup {
         all.filter_map(|(id, value)| Some((*id, value.snapshot.as_ref()?)))
     }
 
+    /// The topics of which the group has state, with repetitions.
+    pub fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
+        let of_partitions = self.partitions.keys().map(|id| id.0);
+        self.topics.keys().copied().chain(of_partitions)
+    }
+
     pub fn next_deadline(&self) -> Option<Millis> {
         self.members.values().map(|member| member.deadline).min()
     }

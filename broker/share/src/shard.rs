@@ -8,15 +8,18 @@ use crate::error::ShareError;
 use crate::format::{self, Key, Operation, Response};
 use crate::group::{RecordKey, RequestContext, ShareGroup};
 use crate::{Name, PartitionId};
+use futures_util::future::BoxFuture;
 use logd_coordinator::{
-    Content, LogPosition, LogRecord, Millis, Responder, Shard, ShardFactory, Timers, Write,
+    Content, Lease, LogPosition, LogRecord, Millis, Responder, Shard, ShardFactory, Timers, Write,
     WriteClass, WriteError,
 };
 use logd_proto::{ErrorCode, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 const WRITE_RETRY_MS: Millis = 100;
+const BARRIER_RETRY: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedGroup {
@@ -58,6 +61,8 @@ pub struct ShareShard {
     waiting: Waiting,
     round: Option<WriteRound>,
     retry_at: Option<Millis>,
+    /// Topics with loaded state that this broker's metadata lacks.
+    missing_topics: BTreeSet<Uuid>,
 }
 
 pub struct ShareShardFactory(pub Arc<dyn ShareHost>);
@@ -74,15 +79,41 @@ impl ShardFactory for ShareShardFactory {
             waiting: Vec::new(),
             round: None,
             retry_at: None,
+            missing_topics: BTreeSet::new(),
         }
     }
 
     fn activate(&mut self, shard: &mut ShareShard, _epoch: i32) {
         shard.for_all(ShareGroup::activate);
+        for group in shard.groups.values() {
+            let missing = group.topic_ids().filter(|id| self.0.lacks_topic(id));
+            shard.missing_topics.extend(missing);
+        }
+    }
+
+    fn take_tasks(&self, shard: &mut ShareShard, _: &Lease) -> Vec<BoxFuture<'static, Message>> {
+        Vec::from_iter(shard.take_deletion_check())
     }
 }
 
 impl ShareShard {
+    /// Finds the topics that were deleted while no shard was active. Only a read barrier tells them from topics that are newer
+    /// than this broker's metadata.
+    pub(crate) fn take_deletion_check(&mut self) -> Option<BoxFuture<'static, Message>> {
+        if self.missing_topics.is_empty() {
+            return None;
+        }
+        let (host, mut topics) = (self.host.clone(), std::mem::take(&mut self.missing_topics));
+        Some(Box::pin(async move {
+            while let Err(error) = host.read_barrier().await {
+                tracing::debug!(%error, "cannot check share groups for deleted topics yet");
+                tokio::time::sleep(BARRIER_RETRY).await;
+            }
+            topics.retain(|id| host.lacks_topic(id));
+            Message::TopicsDeleted(topics)
+        }))
+    }
+
     fn step<T>(
         &mut self,
         id: &Name,

@@ -11,7 +11,7 @@ use logd_base::config::start::{ShareConfig, ShareSettings};
 use logd_coordinator::{Content, LogPosition, LogRecord, Shard, ShardFactory, WriteError};
 use logd_proto::{ErrorCode, Uuid};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering::Relaxed};
 use tokio::sync::oneshot;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
@@ -20,6 +20,10 @@ const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
 struct Host {
     now: AtomicI64,
     partitions: AtomicI32,
+    is_topic_deleted: AtomicBool,
+    /// The metadata lacks the topic until a read barrier succeeds.
+    is_lagging: AtomicBool,
+    fails_next_barrier: AtomicBool,
 }
 
 impl ShareHost for Host {
@@ -28,7 +32,17 @@ impl ShareHost for Host {
     }
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async { Ok(()) })
+        Box::pin(async move {
+            if self.fails_next_barrier.swap(false, Relaxed) {
+                return Err("no controller".to_owned());
+            }
+            self.is_lagging.store(false, Relaxed);
+            Ok(())
+        })
+    }
+
+    fn lacks_topic(&self, _: &Uuid) -> bool {
+        self.is_topic_deleted.load(Relaxed) || self.is_lagging.load(Relaxed)
     }
 
     fn max_sessions(&self) -> usize {
@@ -278,6 +292,31 @@ fn resets_and_deletion_need_an_empty_group_and_fence_the_leader() {
     coordinator.call(Operation::Delete(())).unwrap();
     coordinator.fail_over();
     assert_eq!(coordinator.load(0, 0), Err(ErrorCode::GroupIdNotFound));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_load_drops_the_state_of_a_deleted_topic_but_not_for_lagging_metadata() {
+    for (is_deleted, expected) in [(false, vec![Some(10)]), (true, vec![])] {
+        let mut coordinator = Coordinator::new(1);
+        coordinator.heartbeat("a", 0).unwrap();
+        let loaded = coordinator.load(0, 0).unwrap();
+        coordinator.call(save(&loaded, 1, 10)).unwrap();
+        coordinator.heartbeat("a", -1).unwrap();
+        coordinator.host.is_topic_deleted.store(is_deleted, Relaxed);
+        coordinator.host.is_lagging.store(true, Relaxed);
+        coordinator.host.fails_next_barrier.store(true, Relaxed);
+
+        coordinator.fail_over();
+        let message = coordinator.shard.take_deletion_check().unwrap().await;
+        coordinator.shard.handle(message);
+        coordinator.write(Ok(()));
+
+        coordinator.fail_over();
+        assert!(coordinator.shard.take_deletion_check().is_none());
+        let listed = coordinator.call(Operation::ListOffsets(())).unwrap();
+        let offsets = Vec::from_iter(listed.partitions.iter().map(|p| end_offset(&p.value)));
+        assert_eq!(offsets, expected);
+    }
 }
 
 /// A change of these bytes needs a new feature level.
