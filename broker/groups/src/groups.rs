@@ -88,6 +88,9 @@ pub struct GroupShardFactory {
     gone: BTreeSet<TopicId>,
     /// Of the transactions in this term: their log may be read again in the middle of it.
     rounds: Arc<Mutex<TransactionTracker>>,
+    /// When this broker's first check for expired offsets is due. The delay lets consumers return after an outage or a restore.
+    /// Later loads do not start it again, or a coordinator that keeps moving would never check.
+    first_expiry: Millis,
 }
 
 impl GroupShardFactory {
@@ -98,6 +101,7 @@ impl GroupShardFactory {
             background,
             gone: BTreeSet::new(),
             rounds: Arc::default(),
+            first_expiry: Millis::MAX,
         }
     }
 }
@@ -121,6 +125,8 @@ impl ShardFactory for GroupShardFactory {
 
     fn activate(&mut self, groups: &mut GroupShard, epoch: i32) {
         groups.wake();
+        self.first_expiry = self.first_expiry.min(groups.next_expiry);
+        groups.next_expiry = self.first_expiry;
         groups.epoch = epoch;
         self.rounds.lock().set_term(u64::from(epoch.unsigned_abs()));
         let (partition, count) = (self.index, groups.groups.len());

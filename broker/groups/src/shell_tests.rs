@@ -385,6 +385,20 @@ async fn offsets_expire_soon_after_a_short_retention() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn offsets_expire_although_every_leadership_is_shorter_than_the_check_interval() {
+    let log = MemoryLog::leading();
+    let groups = with_expiry(&log, 60_000, 6_000);
+    commit_offset(&groups, "g", 5).await.unwrap();
+    for (epochs, offset) in [(2..16, Some(5)), (16..20, None)] {
+        for epoch in epochs {
+            log.lead(epoch);
+            pause(4_000).await;
+        }
+        assert_eq!(committed(&groups, "g").await, Ok(offset));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_deleted_topic_takes_its_offsets_along() {
     let (groups, _log) = coordinator();
     commit_offset(&groups, "g", 5).await.unwrap();
