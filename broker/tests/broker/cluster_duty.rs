@@ -179,9 +179,17 @@ async fn a_broker_is_drained_resumed_and_decommissioned() {
         partition: 0,
         to: Some(1),
     };
-    let led = members[3].operator().await.transfer_leader(to).await;
+    let transfer = async || {
+        let mut operator = members[3].operator().await;
+        let led = operator.transfer_leader(to.clone()).await;
+        led.err().map(|why| why.code())
+    };
+    // A target that is slow to catch up is refused.
+    let why = until_seen("the transfer", transfer, |why| {
+        *why != Some(Code::Unavailable)
+    })
+    .await;
     // It is the preferred leader, so it may have been given this back already.
-    let why = led.err().map(|why| why.code());
     assert!(matches!(why, None | Some(Code::AlreadyExists)), "{why:?}");
     // It leads, and votes on metadata perhaps; all that ends.
     let left = members[3].operator().await.decommission(node(1)).await;

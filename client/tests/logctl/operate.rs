@@ -197,14 +197,28 @@ fn brokers_and_partitions_are_shown(cluster: &Cluster) {
 
 fn leaders_and_replicas_change(cluster: &Cluster) {
     let describe = ["partition", "describe", "orders/0"];
-    let before = until(cluster, &describe, |p| p["leader"].is_i64());
-    let voters = ids(&before["voters"]);
-    let leader = before["leader"].as_i64().expect("a leader");
-    let heir = voters.iter().find(|voter| **voter != leader);
-    let heir = *heir.expect("another");
-    let to = heir.to_string();
+    let (begun, mut is_retry) = (Instant::now(), false);
+    let (before, heir, done) = loop {
+        let before = until(cluster, &describe, |p| p["leader"].is_i64());
+        let mut voters = ids(&before["voters"]).into_iter();
+        let heir = voters
+            .find(|voter| before["leader"] != *voter)
+            .expect("another");
+        let to = heir.to_string();
+        let done = cluster.run(&["partition", "transfer-leader", "orders/0", "--to", &to]);
+        // A slow target is refused, and an election that is reported as late can still succeed.
+        is_retry =
+            done.err.contains("may be temporary") || (is_retry && done.out.contains("unchanged"));
+        if !is_retry {
+            break (before, heir, done);
+        }
+        assert!(
+            begun.elapsed() < PATIENCE,
+            "no transfer succeeds: {done:#?}"
+        );
+    };
+    let (voters, to) = (ids(&before["voters"]), heir.to_string());
     let transfer = ["partition", "transfer-leader", "orders/0", "--to", &to];
-    let done = cluster.run(&transfer);
     done.code(0);
     assert_eq!(
         done.out,
