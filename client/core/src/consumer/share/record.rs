@@ -81,9 +81,8 @@ impl ShareRecord {
     }
 
     fn send(&self, kind: AcknowledgeType) -> Confirmation {
-        let (confirm, code) = oneshot::channel();
+        let (confirm, mut code) = oneshot::channel();
         if let Some(session) = &self.session {
-            // If the session has ended, dropping `confirm` fails the confirmation.
             drop(session.send(Acknowledgement {
                 partition: (self.topic_id, self.partition),
                 offset: self.offset,
@@ -91,6 +90,10 @@ impl ShareRecord {
                 confirm: Some(confirm),
                 together_max: usize::MAX,
             }));
+            // A message that races with the session's end stays queued while any record holds a sender.
+            if session.is_closed() {
+                code.close();
+            }
         }
         Confirmation {
             topic: self.topic.clone(),
