@@ -131,6 +131,7 @@ class Agent:
         self.name = name
         self.process = tools.spawn(name, "serve", bootstrap)
         self.answers = queue.Queue()
+        self.unanswered = 0
         self.lock = threading.Lock()
         threading.Thread(target=self._listen, daemon=True).start()
 
@@ -143,8 +144,15 @@ class Agent:
         with self.lock:
             self.process.stdin.write((json.dumps({"op": op, **fields}) + "\n").encode())
             self.process.stdin.flush()
+            self.unanswered += 1
+            deadline = time.monotonic() + timeout
             try:
-                line = self.answers.get(timeout=timeout)
+                # Replies come in order, so those to calls that timed out come first.
+                while self.unanswered:
+                    line = self.answers.get(timeout=max(0, deadline - time.monotonic()))
+                    if line is None:
+                        break
+                    self.unanswered -= 1
             except queue.Empty:
                 raise Refused(f"{self.name} did not finish '{op}' within {timeout} s") from None
         if line is None:
