@@ -3,8 +3,8 @@
 //! A process has the build that it is, so these brokers are parts of one that come to their cluster as a process
 //! does. Each has a runtime of its own: when it stops, everything of it is gone at once.
 
-use crate::common::PATIENCE;
 use crate::common::members::{place, until};
+use crate::common::{PATIENCE, grpc};
 use futures_util::future::BoxFuture;
 use logd::cluster::{
     self, Answer, BUILD, BrokerContext, BrokerIdentity, BrokerLoad, BrokerSpec, Cluster,
@@ -447,7 +447,7 @@ async fn connected(to: &Cluster, rpc: String, build: u32, level: u32) -> PeerSta
 
 /// How a broker that does not say what it understands is let in: it is from before there were levels.
 async fn silent_caller(to: &Cluster, rpc: &str) -> Result<(), String> {
-    let client = BrokerClient::connect(format!("http://{rpc}")).await;
+    let client = BrokerClient::connect(grpc::endpoint(rpc)).await;
     let mut request = tonic::Request::new(futures_util::stream::pending());
     let headers = [
         ("logd-cluster", to.cluster_id()),

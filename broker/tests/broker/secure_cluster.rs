@@ -1,10 +1,10 @@
 //! Brokers that know each other by certificates, operators at the same port, and an open cluster that is closed while it
 //! is in use.
 
-use crate::common::PATIENCE;
 use crate::common::members::{Member, Place, place, until_seen};
 use crate::common::pki::{ADMIN, Pki, connect, tls};
 use crate::common::requests::{SET, alter_or_try};
+use crate::common::{PATIENCE, grpc};
 use crate::secure_files::is_served;
 use hyper_util::rt::TokioIo;
 use logd_client::{
@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::{Channel, Uri};
 use tonic::{Code, Status};
 
 pub fn seeds(places: &[Place]) -> String {
@@ -54,7 +54,7 @@ pub async fn channel(folder: &Path, to: SocketAddr) -> Channel {
             stream.map(TokioIo::new).map_err(io::Error::other)
         }
     };
-    let endpoint = Endpoint::from_shared(format!("http://{to}")).expect("an address");
+    let endpoint = grpc::endpoint(to);
     let channel = endpoint.connect_with_connector(tower::service_fn(connect));
     channel.await.expect("it accepts")
 }
@@ -102,7 +102,7 @@ async fn only_brokers_join_and_only_who_may_operates() {
     assert_eq!(brokers.len(), places.len());
 
     let plain = async {
-        let mut plain = AdminClient::connect(format!("http://{rpc}")).await.ok()?;
+        let mut plain = AdminClient::connect(grpc::endpoint(rpc)).await.ok()?;
         plain.health(HealthRequest {}).await.ok()
     };
     assert!(plain.await.is_none(), "who speaks no TLS is not heard");
@@ -271,7 +271,7 @@ async fn who_came_without_tls_is_heard_no_more_when_it_is_on() {
             socket.unwrap_or_else(gone).map(TokioIo::new)
         }
     };
-    let endpoint = Endpoint::from_static("http://a.broker");
+    let endpoint = grpc::endpoint("a.broker");
     let channel = endpoint.connect_with_connector(tower::service_fn(connect));
     let plain = AdminClient::new(channel.await.expect("it accepts"));
     let look = async || code(plain.clone().health(HealthRequest {}).await);

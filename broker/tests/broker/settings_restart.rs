@@ -3,7 +3,7 @@
 use crate::common::members::{Member, place, until, until_seen};
 use crate::common::pki::{ADMIN, Pki, connect};
 use crate::common::requests::{SET, alter_or_try, ask};
-use crate::common::{Broker, PATIENCE, exchange};
+use crate::common::{Broker, PATIENCE, exchange, grpc};
 use crate::secure_cluster::{code, operator, seeds, set};
 use logd::config::live::{Applies, SETTINGS};
 use logd_proto::api::encode_request;
@@ -39,7 +39,7 @@ async fn serves_plaintext_rpc(member: &Member) -> bool {
         std::net::TcpStream::connect(member.rpc).is_ok()
     });
     let call = async {
-        let mut client = AdminClient::connect(format!("http://{}", member.rpc))
+        let mut client = AdminClient::connect(grpc::endpoint(member.rpc))
             .await
             .ok()?;
         client.describe_search(DescribeSearchRequest {}).await.ok()

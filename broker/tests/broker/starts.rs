@@ -1,8 +1,8 @@
 //! Starts: how brokers come to a cluster by seeds, and what a start says.
 
-use crate::common::Broker;
 use crate::common::members::{Member, place, until, until_seen};
 use crate::common::requests::{ask, batch_of, fetch, produce, produced};
+use crate::common::{Broker, grpc};
 use logd_proto::rpc::admin::*;
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
@@ -12,8 +12,8 @@ use tonic::Code;
 /// A broker's cluster, and how many brokers it has; none while it belongs to none.
 async fn cluster(at: &Member) -> Option<(String, usize)> {
     let asked = async {
-        let address = format!("http://{}", at.rpc);
-        let mut operator = admin_client::AdminClient::connect(address).await.ok()?;
+        let endpoint = grpc::endpoint(at.rpc);
+        let mut operator = admin_client::AdminClient::connect(endpoint).await.ok()?;
         Some(operator.describe_cluster(DescribeClusterRequest {}).await)
     };
     match asked.await? {
@@ -45,8 +45,8 @@ async fn one_cluster(members: &[Member]) -> String {
 }
 
 async fn search(at: &Member) -> Option<Search> {
-    let address = format!("http://{}", at.rpc);
-    let mut operator = admin_client::AdminClient::connect(address).await.ok()?;
+    let endpoint = grpc::endpoint(at.rpc);
+    let mut operator = admin_client::AdminClient::connect(endpoint).await.ok()?;
     let asked = operator.describe_search(DescribeSearchRequest {}).await;
     Some(asked.expect("an answer").into_inner())
 }

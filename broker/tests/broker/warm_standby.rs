@@ -1,7 +1,7 @@
 //! The key-value service with a warm standby, on three brokers.
 
-use crate::common::PATIENCE;
 use crate::common::members::until_seen;
+use crate::common::{PATIENCE, grpc};
 use crate::key_value_service::{
     KeyMessage, KeyRequest, KeyValueFactory, KeyValueShard, SPEC, broker_configs, call,
 };
@@ -202,7 +202,7 @@ impl Broker {
 
     async fn operator(&self) -> AdminClient<Channel> {
         let address = self.config.rpc.addr;
-        let connected = AdminClient::connect(format!("http://{address}")).await;
+        let connected = AdminClient::connect(grpc::endpoint(address)).await;
         connected.expect("it accepts")
     }
 

@@ -1,7 +1,7 @@
 //! Several broker processes that form a cluster.
 
 use super::requests::ask;
-use super::{PATIENCE, free_port, log, owned};
+use super::{PATIENCE, free_port, grpc, log, owned};
 use logd_proto::message;
 use logd_proto::messages::*;
 use logd_proto::rpc::admin::admin_client::AdminClient;
@@ -232,8 +232,9 @@ impl Member {
 
     /// What an operator's tool speaks to.
     pub async fn operator(&self) -> AdminClient<Channel> {
-        let address = format!("http://{}", self.rpc);
-        AdminClient::connect(address).await.expect("it accepts")
+        AdminClient::connect(grpc::endpoint(self.rpc))
+            .await
+            .expect("it accepts")
     }
 
     pub async fn health(&self) -> HealthResponse {

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod delayed_fetch;
 pub mod der;
+pub mod grpc;
 pub mod members;
 #[cfg(any(feature = "mirror", feature = "tiered"))]
 pub mod partition;

@@ -1,9 +1,9 @@
 //! The page of mirror links.
 
 use super::browser::{Browser, Page};
-use crate::common::Broker;
 use crate::common::members::{Member, place, until_seen};
 use crate::common::requests::create;
+use crate::common::{Broker, grpc};
 use logd_proto::rpc::mirror::{LinkSpec, mirror_client::MirrorClient};
 use std::fs;
 
@@ -43,7 +43,7 @@ async fn the_page_shows_links_blockers_and_why_a_mirror_fails() {
         exclude_topics: "<b>".to_owned(),
         ..LinkSpec::default()
     };
-    let client = MirrorClient::connect(format!("http://{}", target.rpc)).await;
+    let client = MirrorClient::connect(grpc::endpoint(target.rpc)).await;
     client.unwrap().create(spec).await.unwrap();
     shows(
         "",

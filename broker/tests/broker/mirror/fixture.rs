@@ -1,5 +1,6 @@
 //! A source, a target, and the link between them.
 
+use crate::common::grpc;
 pub use crate::common::members::{Member, place, until_seen};
 pub use crate::common::partition::*;
 use crate::common::requests::*;
@@ -76,9 +77,7 @@ impl Target {
             seeds,
             &[&[("LOGD_MIRROR__CONFIG_DIR", path)], settings].concat(),
         );
-        let channel = Channel::from_shared(format!("http://{}", broker.rpc))
-            .expect("an address")
-            .connect_lazy();
+        let channel = grpc::endpoint(broker.rpc).connect_lazy();
         let target = Self {
             broker,
             channel,

@@ -8,8 +8,8 @@ mod multipart;
 mod objects;
 mod secured;
 
-use crate::common::free_port;
 use crate::common::members::{Member, place, until_seen};
+use crate::common::{free_port, grpc};
 use client::{Key, S3};
 use logd_proto::rpc::s3::CreateAccessKeyRequest;
 use logd_proto::rpc::s3::s3_admin_client::S3AdminClient;
@@ -42,7 +42,7 @@ fn data(length: usize) -> Vec<u8> {
 }
 
 async fn operator(member: &Member) -> S3AdminClient<Channel> {
-    let connected = S3AdminClient::connect(format!("http://{}", member.rpc)).await;
+    let connected = S3AdminClient::connect(grpc::endpoint(member.rpc)).await;
     connected.expect("it accepts")
 }
 

@@ -1,5 +1,6 @@
 //! Brokers that share a bucket.
 
+use crate::common::grpc;
 use crate::common::members::{Member, place, until_seen};
 pub use crate::common::partition::*;
 use logd_proto::rpc::backup::backup_client::BackupClient;
@@ -108,7 +109,7 @@ impl Bucket {
 }
 
 pub async fn admin(broker: &Member) -> BackupClient<Channel> {
-    BackupClient::connect(format!("http://{}", broker.rpc))
+    BackupClient::connect(grpc::endpoint(broker.rpc))
         .await
         .expect("it accepts")
 }

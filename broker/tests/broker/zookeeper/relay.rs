@@ -3,7 +3,7 @@
 use super::client::{Client, command, create, get, set};
 use super::{Ensemble, LISTEN, broker, settings};
 use crate::common::members::{Member, place, until, until_seen};
-use crate::common::{free_port, metric};
+use crate::common::{free_port, grpc, metric};
 use futures_util::future::join_all;
 use logd_client::coordination::{NewNode, Session};
 use logd_proto::rpc::tunnel::tunnel_client::TunnelClient;
@@ -175,7 +175,7 @@ async fn a_leader_without_the_port_serves_relayed_clients() {
     assert_eq!(client.data("/a").await.expect("the data"), "x");
 
     // A tunnel asserts a principal, so only a member of the cluster may open one.
-    let mut stranger = TunnelClient::connect(format!("http://{}", first.rpc))
+    let mut stranger = TunnelClient::connect(grpc::endpoint(first.rpc))
         .await
         .expect("the port accepts");
     let refusal = stranger
