@@ -72,6 +72,7 @@ impl SaturatingLoad {
                     transport,
                     sent: start,
                     answered: start,
+                    batch_capacity: 0,
                 });
             }
         }
@@ -120,6 +121,8 @@ struct Connection {
     transport: ProduceTransport,
     sent: Position,
     answered: Position,
+    /// What the last batch needed. A buffer that grows is copied, which takes CPU time from local brokers.
+    batch_capacity: usize,
 }
 
 impl Connection {
@@ -154,7 +157,7 @@ impl Connection {
         let mut value = Vec::new();
         let mut partition_data = Vec::with_capacity(target.partitions.len());
         for &index in &target.partitions {
-            let mut batch = BatchBuilder::new();
+            let mut batch = BatchBuilder::with_buffer(Vec::with_capacity(self.batch_capacity));
             for _ in 0..self.shape.records_per_batch.get() {
                 let stamp = Stamp {
                     producer: self.producer,
@@ -165,9 +168,11 @@ impl Connection {
                 batch.push(timestamp, None, Some(&value), &[])?;
                 self.sent.sequence += 1;
             }
+            let records = batch.build_in_place(&mut Vec::new())?;
+            self.batch_capacity = records.capacity();
             partition_data.push(message!(PartitionProduceData {
                 index,
-                records: Some(batch.build()?)
+                records: Some(records.into())
             }));
         }
         let topic = message!(TopicProduceData {

@@ -8,6 +8,7 @@ use logd_client::raw::RawConnection;
 use logd_proto::messages::{ProduceRequest, ProduceResponse};
 use logd_proto::{api, frame};
 use std::collections::VecDeque;
+use std::io::IoSlice;
 use std::pin::Pin;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -43,9 +44,14 @@ impl ProduceTransport {
     pub async fn send(&mut self, id: i32, request: ProduceRequest) -> Result<()> {
         match self {
             Self::Plaintext(stream) => {
-                let bytes = api::encode_request(&request, PRODUCE_VERSION, id, Some("logd-bench"))?
-                    .to_bytes();
-                stream.write_all(&bytes).await?;
+                let frame = api::encode_request(&request, PRODUCE_VERSION, id, Some("logd-bench"))?;
+                let mut slices: Vec<_> = frame.chunks().iter().map(|c| IoSlice::new(c)).collect();
+                let mut rest = &mut slices[..];
+                while !rest.is_empty() {
+                    let written = stream.write_vectored(rest).await?;
+                    ensure!(written > 0, "the broker closed the connection");
+                    IoSlice::advance_slices(&mut rest, written);
+                }
             }
             Self::Secured { connection, calls } => {
                 let response = connection.start(&request, PRODUCE_VERSION).await?;
