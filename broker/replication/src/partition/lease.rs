@@ -94,14 +94,8 @@ impl LeaderLease {
     }
 
     fn active_term(&self) -> Option<u64> {
-        self.active_term_with(|voter| self.reaches(voter))
-    }
-
-    /// The term in which this replica serves, if it `reaches` a majority.
-    pub(super) fn active_term_with(&self, reaches: impl Fn(DiskId) -> bool) -> Option<u64> {
-        let raft = &self.replica.raft;
-        let term = raft.role.serving_term()?;
-        raft.has_majority(reaches).then_some(term)
+        let term = self.replica.raft.role.serving_term()?;
+        self.reaches_majority().then_some(term)
     }
 
     /// Waits while this replica is expected to lead, but does not serve yet.

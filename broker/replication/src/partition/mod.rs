@@ -91,7 +91,6 @@ use logd_proto::Uuid;
 use logd_proto::record_batch::{HEADER_BYTES, patched_header};
 use logd_storage::{Disk, Log, LogKey};
 use parking_lot::{Mutex, RwLock};
-use producer::ProducerSequencer;
 use replica::LocalReplica;
 use state::CommitProgress;
 use std::collections::BTreeSet;
@@ -100,7 +99,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use write::WriteActivity;
+use write::{WriteActivity, WriteState};
 
 /// The one internal topic that holds users' data, which must not fill a follower's disk reserve.
 pub const OBJECT_DATA_TOPIC: &str = "__object_data";
@@ -175,9 +174,9 @@ impl Partition {
     pub async fn open(spec: PartitionSpec, disk: Disk, log: Log) -> Result<Arc<Self>, OpenError> {
         log.set_options(spec.config.log_options());
         let progress = CommitProgress::new();
-        let sequencer = Arc::new(Mutex::new(ProducerSequencer::new(log.bounds().end_offset)));
+        let writes = Arc::new(Mutex::new(WriteState::new(log.bounds().end_offset)));
         let activity = Arc::new(WriteActivity::new(spec.topic_id, spec.index));
-        let observers = (sequencer.clone(), progress.clone(), activity.clone());
+        let observers = (writes.clone(), progress.clone(), activity.clone());
         let group = GroupSpec {
             name: format!("{}-{}", spec.topic, spec.index),
             replica: spec.replica,
@@ -192,8 +191,8 @@ impl Partition {
             client_data: !spec.internal,
             links: spec.links,
             on_role: Arc::new(move |role| {
-                let ((sequencer, progress, activity), now) = (&observers, Instant::now());
-                sequencer.lock().on_role_change(spec.replica, role, now);
+                let ((writes, progress, activity), now) = (&observers, Instant::now());
+                writes.lock().on_role_change(spec.replica, role, now);
                 (spec.on_role)(role);
                 progress.recheck.notify_waiters();
                 activity.mark();
@@ -228,7 +227,7 @@ impl Partition {
             initial_voters: spec.initial_voters,
             generation: spec.generation,
             reader: LogReader::new(replica.clone(), lease.clone()),
-            writer: LogWriter::new(replica.clone(), lease.clone(), sequencer, activity),
+            writer: LogWriter::new(replica.clone(), lease.clone(), writes, activity),
             pairing: Mutex::default(),
             resigned_at: Mutex::default(),
             traffic: metrics::topic_traffic(&replica.topic),

@@ -105,7 +105,7 @@ impl Registry {
         };
         let (mut early, refused_at) = (self.early_batches.lock(), Instant::now());
         if let Some(opened) = self.get(&topic, index) {
-            let mut sequencer = opened.writer.sequencer.lock();
+            let mut sequencer = opened.writer.sequencer();
             return sequencer.on_rejected(source, refused_at);
         }
         if early.len() == EARLY_BATCHES_MAX {
@@ -124,7 +124,7 @@ impl Registry {
         self.failed.write().remove(&key);
         let mut early = self.early_batches.lock();
         for batch in early.iter().filter(|batch| batch.key == key) {
-            let mut sequencer = partition.writer.sequencer.lock();
+            let mut sequencer = partition.writer.sequencer();
             sequencer.on_rejected(batch.source, batch.refused_at);
         }
         let mut by_key = self.by_key.write();

@@ -17,6 +17,7 @@ mod force;
 mod group;
 mod handle;
 mod lane;
+mod leader_view;
 mod leadership;
 mod log_store;
 mod members;
@@ -57,6 +58,7 @@ pub use exchange::{Exchange, Room};
 pub use force::{ForceError, electorates, force_alone, force_alone_saying, replace_log};
 pub use group::{Group, GroupSpec, Links, OpenError};
 pub use lane::Lane;
+pub(crate) use leader_view::LeaderView;
 pub use leadership::Outlook;
 pub use members::Members;
 #[cfg(feature = "mutants")]

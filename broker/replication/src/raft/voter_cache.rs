@@ -18,13 +18,18 @@ struct CachedVoters {
 }
 
 #[derive(Clone, Copy)]
-struct InlineVoters {
+pub(super) struct InlineVoters {
     ids: [DiskId; INLINE_VOTERS_MAX],
     count: usize,
 }
 
 impl InlineVoters {
-    fn of(stored: &StoredMembership) -> Option<Self> {
+    pub fn has_majority(&self, passes: impl Fn(DiskId) -> bool) -> bool {
+        let voters = &self.ids[..self.count];
+        2 * voters.iter().filter(|v| passes(**v)).count() > self.count
+    }
+
+    pub fn of(stored: &StoredMembership) -> Option<Self> {
         let [voters] = &stored.membership().get_joint_config()[..] else {
             return None;
         };
@@ -43,8 +48,8 @@ impl VoterCache {
         current: &Arc<StoredMembership>,
         passes: impl Fn(DiskId) -> bool,
     ) -> bool {
-        if let Some(InlineVoters { ids, count }) = self.get(current) {
-            return 2 * ids[..count].iter().filter(|v| passes(**v)).count() > count;
+        if let Some(voters) = self.get(current) {
+            return voters.has_majority(passes);
         }
         let configs = current.membership().get_joint_config();
         configs

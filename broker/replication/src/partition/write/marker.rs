@@ -18,7 +18,7 @@ impl<'a> MarkerGuard<'a> {
     async fn acquire(writer: &'a LogWriter, producer_id: i64) -> Self {
         loop {
             let changed = writer.replica.progress.recheck.notified();
-            if writer.sequencer.lock().begin_marker(producer_id) {
+            if writer.sequencer().begin_marker(producer_id) {
                 return Self {
                     writer,
                     producer_id,
@@ -31,7 +31,7 @@ impl<'a> MarkerGuard<'a> {
 
 impl Drop for MarkerGuard<'_> {
     fn drop(&mut self) {
-        self.writer.sequencer.lock().finish_marker(self.producer_id);
+        self.writer.sequencer().finish_marker(self.producer_id);
         self.writer.wake_deferred();
     }
 }

@@ -11,12 +11,14 @@ mod min_isr;
 mod mirror;
 mod request;
 mod stall;
+mod state;
 
 pub(super) use activity::{ActivePartitions, WriteActivity};
 pub use admission::AdmissionCache;
 pub use mirror::{MirrorLog, REFUSED_CLIENTS_MAX};
 pub use request::{Appended, PartitionVerifier, ProducerConnection, ValidBatch, WriteClass};
 pub use stall::WriteProgress;
+pub(super) use state::WriteState;
 
 use super::append_error::AppendError;
 use super::lease::LeaderLease;
@@ -29,14 +31,15 @@ use super::state::PartitionState;
 use crate::metrics;
 use crate::raft::{Countdown, Pending, Proposal, ProposeError};
 use activity::{WaitingWrite, WriteStage};
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::sync::MutexGuard;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -47,8 +50,7 @@ pub struct LogWriter {
     replica: Arc<LocalReplica>,
     lease: LeaderLease,
     append_lock: tokio::sync::Mutex<()>,
-    /// Locked after the partition's state, under whose lock a role change may be reported.
-    pub(super) sequencer: Arc<Mutex<ProducerSequencer>>,
+    state: Arc<Mutex<WriteState>>,
     pub(super) activity: Arc<WriteActivity>,
     /// Caps `min.insync.replicas`; `usize::MAX` until the metadata has supplied it.
     replication_factor: AtomicUsize,
@@ -72,18 +74,26 @@ enum AppendAttempt {
     Deferred { ticket: WaitTicket, verify: bool },
 }
 
+/// How far a batch gets without waiting.
+enum FastPath {
+    Proposed(Pending),
+    /// In this term. The decision is not carried out yet.
+    Checked(u64, SequenceCheck),
+    Unchecked,
+}
+
 impl LogWriter {
     pub(super) fn new(
         replica: Arc<LocalReplica>,
         lease: LeaderLease,
-        sequencer: Arc<Mutex<ProducerSequencer>>,
+        state: Arc<Mutex<WriteState>>,
         activity: Arc<WriteActivity>,
     ) -> Arc<Self> {
         Arc::new(Self {
             replica,
             lease,
             append_lock: tokio::sync::Mutex::default(),
-            sequencer,
+            state,
             activity,
             replication_factor: AtomicUsize::new(usize::MAX),
             single_copy_forbidden: AtomicBool::new(false),
@@ -157,15 +167,68 @@ impl LogWriter {
             Box::pin(self.check_capacity(bytes)).await?;
         }
         let _lock = self.lock_appends().await;
-        let active = self
-            .lease
-            .active_term_with(|voter| cache.has_lease(voter, || self.lease.reaches(voter)));
-        let term = match active {
-            Some(term) => term,
-            None => self.write_term().await?,
+        let checked = match self.propose_now(request, cache)? {
+            FastPath::Proposed(pending) => {
+                return Ok(PendingAppend(self.proposed(request.source, pending)));
+            }
+            FastPath::Checked(term, check) => Some((term, check)),
+            FastPath::Unchecked => None,
         };
-        self.check_replicas(request.acks_all)?;
-        Ok(match self.try_append(request, term).await? {
+        // Boxed, to keep the future of every batch small.
+        Box::pin(self.enqueue_slow(request, checked)).await
+    }
+
+    /// Checks, proposes and records a batch while it locks the write state once. The caller holds the append lock.
+    fn propose_now(
+        &self,
+        request: &AppendRequest,
+        cache: &AdmissionCache,
+    ) -> Result<FastPath, AppendError> {
+        // The slow path reports this, unless the leadership is lost too.
+        if self.check_replicas(request.acks_all).is_err() {
+            return Ok(FastPath::Unchecked);
+        }
+        let raft = &self.replica.raft;
+        let reaches = |voter: u64| cache.has_lease(voter, || self.lease.reaches(voter));
+        let checked =
+            self.lock_and_check(request, |state| state.active_term(raft, reaches).ok_or(()));
+        let Ok((mut state, term, check)) = checked else {
+            return Ok(FastPath::Unchecked);
+        };
+        if !matches!(check, SequenceCheck::Append) {
+            return Ok(FastPath::Checked(term, check));
+        }
+        // A call that would wait for a full queue has proposed nothing.
+        let proposed = raft
+            .propose_in_term(request.batch.proposal(), term)
+            .now_or_never();
+        if let (Some(Ok(pending)), BatchSource::Idempotent(sequence)) = (&proposed, request.source)
+        {
+            state.sequencer.on_proposed(sequence, pending.refusal());
+        }
+        drop(state);
+        match proposed {
+            Some(Ok(pending)) => Ok(FastPath::Proposed(pending)),
+            Some(Err(error)) => Err(self.append_error(error)),
+            None => Ok(FastPath::Checked(term, check)),
+        }
+    }
+
+    /// Continues where [`Self::propose_now`] stopped. A check changes the sequencer, so it is not repeated.
+    async fn enqueue_slow(
+        self: &Arc<Self>,
+        request: &AppendRequest,
+        checked: Option<(u64, SequenceCheck)>,
+    ) -> Result<PendingAppend, AppendError> {
+        let (term, check) = match checked {
+            Some(checked) => checked,
+            None => {
+                let term = self.write_term().await?;
+                self.check_replicas(request.acks_all)?;
+                (term, self.check_sequence(request, term))
+            }
+        };
+        Ok(match self.try_append(request, term, check).await? {
             AppendAttempt::Accepted(pending) => pending,
             AppendAttempt::Deferred { ticket, .. } => self.spawn_deferred(request.clone(), ticket),
         })
@@ -176,22 +239,16 @@ impl LogWriter {
         self: &Arc<Self>,
         request: &AppendRequest,
         term: u64,
+        check: SequenceCheck,
     ) -> Result<AppendAttempt, AppendError> {
-        let state = match self.check_sequence(request, term) {
+        let state = match check {
             SequenceCheck::Append => {
                 let pending = self.propose(request.batch.proposal(), term).await?;
                 // Not before the proposal: a cancelled call would leave an in-flight batch that never commits.
                 if let BatchSource::Idempotent(sequence) = request.source {
-                    self.sequencer
-                        .lock()
-                        .on_proposed(sequence, pending.refusal());
+                    self.sequencer().on_proposed(sequence, pending.refusal());
                 }
-                AppendState::Proposed {
-                    writer: self.clone(),
-                    source: request.source,
-                    pending,
-                    _waiting: self.activity.waiting_write(WriteStage::Proposed),
-                }
+                self.proposed(request.source, pending)
             }
             SequenceCheck::Duplicate(original) => AppendState::Duplicate(
                 self.appended(original.base_offset, Some(original.timestamp)),
@@ -204,13 +261,34 @@ impl LogWriter {
         Ok(AppendAttempt::Accepted(PendingAppend(state)))
     }
 
+    fn proposed(self: &Arc<Self>, source: BatchSource, pending: Pending) -> AppendState {
+        AppendState::Proposed {
+            writer: self.clone(),
+            source,
+            pending,
+            _waiting: self.activity.waiting_write(WriteStage::Proposed),
+        }
+    }
+
     fn check_sequence(&self, request: &AppendRequest, term: u64) -> SequenceCheck {
-        let sequence = match request.source {
-            BatchSource::Idempotent(sequence) => sequence,
-            BatchSource::NonIdempotent(origin) => {
-                return self.sequencer.lock().check_non_idempotent(&origin);
-            }
-            BatchSource::Internal => return SequenceCheck::Append,
+        let Ok((_state, _, check)) = self.lock_and_check(request, |_| Ok::<u64, Infallible>(term));
+        check
+    }
+
+    /// Checks the batch's sequence in the term that `term_of` finds, and keeps the write state locked.
+    fn lock_and_check<E>(
+        &self,
+        request: &AppendRequest,
+        term_of: impl FnOnce(&mut WriteState) -> Result<u64, E>,
+    ) -> Result<(MutexGuard<'_, WriteState>, u64, SequenceCheck), E> {
+        let BatchSource::Idempotent(sequence) = request.source else {
+            let mut state = self.state.lock();
+            let term = term_of(&mut state)?;
+            let check = match &request.source {
+                BatchSource::NonIdempotent(origin) => state.sequencer.check_non_idempotent(origin),
+                _ => SequenceCheck::Append,
+            };
+            return Ok((state, term, check));
         };
         let request = SequenceRequest {
             sequence,
@@ -221,11 +299,17 @@ impl LogWriter {
             }),
         };
         let now = Instant::now();
-        let check = self.with_sequencer(|s, committed| s.check(&request, term, committed, now));
-        if let SequenceCheck::Reject(AppendError::OutOfOrderSequence { expected, .. }) = check {
-            metrics::sequence_refused(sequence.is_before(expected));
-        }
-        check
+        self.replica.raft.with_owner(|applied| {
+            let mut state = self.state.lock();
+            let term = term_of(&mut state)?;
+            let check = state
+                .sequencer
+                .check(&request, term, applied.committed(), now);
+            if let SequenceCheck::Reject(AppendError::OutOfOrderSequence { expected, .. }) = check {
+                metrics::sequence_refused(sequence.is_before(expected));
+            }
+            Ok((state, term, check))
+        })
     }
 
     fn spawn_deferred(
@@ -255,7 +339,7 @@ impl LogWriter {
     ) -> Result<PendingAppend, AppendError> {
         loop {
             let changed = self.replica.progress.recheck.notified();
-            if !self.sequencer.lock().is_first(ticket) {
+            if !self.sequencer().is_first(ticket) {
                 changed.await;
                 continue;
             }
@@ -264,7 +348,8 @@ impl LogWriter {
             if !role.serving || !self.lease.can_lead() {
                 return Err(self.not_leader());
             }
-            let attempt = self.try_append(&request, role.term).await?;
+            let check = self.check_sequence(&request, role.term);
+            let attempt = self.try_append(&request, role.term, check).await?;
             drop(lock);
             match (attempt, &request.verifier) {
                 (AppendAttempt::Accepted(pending), _) => return Ok(pending),
@@ -325,7 +410,7 @@ impl LogWriter {
         Ok(())
     }
 
-    pub(super) async fn lock_appends(&self) -> MutexGuard<'_, ()> {
+    pub(super) async fn lock_appends(&self) -> tokio::sync::MutexGuard<'_, ()> {
         // `try_lock` overtakes no waiter, and does not make a wide request yield halfway.
         match self.append_lock.try_lock() {
             Ok(guard) => guard,
@@ -333,12 +418,16 @@ impl LogWriter {
         }
     }
 
+    pub(super) fn sequencer(&self) -> MappedMutexGuard<'_, ProducerSequencer> {
+        MutexGuard::map(self.state.lock(), |state| &mut state.sequencer)
+    }
+
     pub(super) fn with_sequencer<T>(
         &self,
         f: impl FnOnce(&mut ProducerSequencer, CommittedState<'_>) -> T,
     ) -> T {
         let raft = &self.replica.raft;
-        raft.with_owner(|state| f(&mut self.sequencer.lock(), state.committed()))
+        raft.with_owner(|state| f(&mut self.sequencer(), state.committed()))
     }
 
     /// Rejects user data on a full or failed disk, and makes heavy writers wait while the disk is saturated. The caller's
@@ -379,7 +468,7 @@ impl LogWriter {
 
     pub(super) fn on_failed(&self, source: BatchSource, error: &AppendError) {
         if error.is_retriable() {
-            self.sequencer.lock().on_rejected(source, Instant::now());
+            self.sequencer().on_rejected(source, Instant::now());
         }
     }
 
@@ -421,7 +510,7 @@ struct WaitTicketGuard {
 
 impl Drop for WaitTicketGuard {
     fn drop(&mut self) {
-        self.writer.sequencer.lock().release(self.ticket);
+        self.writer.sequencer().release(self.ticket);
         self.writer.wake_deferred();
     }
 }

@@ -8,7 +8,7 @@ use openraft::{OptionalSend, OptionalSync};
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 pub struct WatchChannel;
@@ -18,12 +18,13 @@ pub struct WatchChannel;
 struct Shared<T> {
     senders: AtomicU32,
     receivers: AtomicU32,
+    /// Changes only under the write lock.
+    version: AtomicU64,
     state: RwLock<State<T>>,
 }
 
 #[repr(C)]
 struct State<T> {
-    version: u64,
     /// At most one waker per receiver, under its `waiter_id`.
     waiters: Vec<(u64, Waker)>,
     last_waiter_id: u64,
@@ -54,8 +55,8 @@ impl Watch for WatchChannel {
         let shared = Arc::new(Shared {
             senders: AtomicU32::new(1),
             receivers: AtomicU32::new(0),
+            version: AtomicU64::new(0),
             state: RwLock::new(State {
-                version: 0,
                 waiters: Vec::new(),
                 last_waiter_id: 0,
                 value,
@@ -83,7 +84,8 @@ impl<T: Send + Sync> WatchSender<WatchChannel, T> for Sender<T> {
         let mut state = self.0.state.write();
         let modified = modify(&mut state.value);
         if modified {
-            state.version += 1;
+            let next = self.0.version.load(Ordering::Relaxed) + 1;
+            self.0.version.store(next, Ordering::Release);
             // The committer's channel has one waiter, whose thread may preempt this one and would find the lock held.
             let last = state.waiters.pop();
             state.wake_all();
@@ -100,7 +102,7 @@ impl<T: Send + Sync> WatchSender<WatchChannel, T> for Sender<T> {
     }
 
     fn subscribe(&self) -> Receiver<T> {
-        Receiver::new(&self.0, self.0.state.read_recursive().version)
+        Receiver::new(&self.0, self.0.version.load(Ordering::Acquire))
     }
 }
 
@@ -129,10 +131,15 @@ impl<T> Receiver<T> {
         }
     }
 
+    /// Rises with every change. Takes no lock.
+    pub fn version(&self) -> u64 {
+        self.shared.version.load(Ordering::Acquire)
+    }
+
     fn poll_changed(&mut self, cx: &Context<'_>) -> Poll<Result<(), RecvError>> {
         let mut state = self.shared.state.write();
-        if state.version != self.seen_version {
-            self.seen_version = state.version;
+        if self.version() != self.seen_version {
+            self.seen_version = self.version();
             return Poll::Ready(Ok(()));
         }
         if self.shared.senders.load(Ordering::Acquire) == 0 {
@@ -161,7 +168,7 @@ impl<T: Send + Sync> WatchReceiver<WatchChannel, T> for Receiver<T> {
 
     fn borrow_and_update(&mut self) -> MappedRwLockReadGuard<'_, T> {
         let state = self.shared.state.read_recursive();
-        self.seen_version = state.version;
+        self.seen_version = self.version();
         RwLockReadGuard::map(state, |state| &state.value)
     }
 }
