@@ -6,6 +6,8 @@
 //! Invariant: maps are read without the log's lock, so a cold page never stalls an append.
 //! Not here: what may be read (the limit is the caller's).
 
+mod by_index;
+
 use crate::error::ReadError;
 use crate::log::Log;
 use crate::log::inner::LogInner;

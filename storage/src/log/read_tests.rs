@@ -1,12 +1,12 @@
 //! Which reads can be planned without the disk.
 
 use crate::vfs::SimFs;
-use crate::{Disk, DiskOptions, Entry, EntryId, Kind, LogKey, LogOptions, Pump};
+use crate::{Disk, DiskOptions, Entry, EntryId, Kind, Log, LogKey, LogOptions, Pump};
 use bytes::Bytes;
 use std::sync::Arc;
 
-#[test]
-fn a_plan_needs_io_until_every_index_that_it_searches_is_in_memory() {
+/// Thirty entries in segments that nothing has read, and one in the tail. Each term has five.
+fn reopened_log() -> (Log, Disk) {
     let fs = SimFs::new(1);
     let open = || {
         let options = DiskOptions {
@@ -27,7 +27,10 @@ fn a_plan_needs_io_until_every_index_that_it_searches_is_in_memory() {
         (disk.open_log(key, options).unwrap(), disk)
     };
     let entry = |index: u64| Entry {
-        id: EntryId { term: 1, index },
+        id: EntryId {
+            term: 1 + index / 5,
+            index,
+        },
         kind: Kind::Data,
         base_offset: index as i64,
         records: 1,
@@ -43,8 +46,36 @@ fn a_plan_needs_io_until_every_index_that_it_searches_is_in_memory() {
     disk.close().unwrap();
     drop(log);
 
-    let (log, _disk) = open();
+    let (log, disk) = open();
     log.append(vec![entry(30)], Box::new(|_| {})).unwrap();
+    (log, disk)
+}
+
+#[test]
+fn terms_and_the_starts_of_terms_and_segments_read_no_index() {
+    let (log, _disk) = reopened_log();
+    let cached = || (0..30).filter(|index| log.are_rows_cached(*index)).count();
+    let before = cached();
+    for index in 0..=30 {
+        assert_eq!(log.term_at(index), Some(1 + index / 5));
+    }
+    assert_eq!(log.term_at(31), None);
+    let after_segments = log.segments().into_iter().map(|s| s.last.index + 1);
+    for index in after_segments.chain([0, 5, 10, 30]) {
+        assert_eq!(log.offset_at(index), index as i64);
+    }
+    assert_eq!(log.offset_in_memory(2), None);
+    assert_eq!(cached(), before);
+
+    assert!(!log.are_rows_cached(2));
+    log.prefetch_rows(2);
+    assert!(log.are_rows_cached(2));
+    assert_eq!(log.offset_at(2), 2);
+}
+
+#[test]
+fn a_plan_needs_io_until_every_index_that_it_searches_is_in_memory() {
+    let (log, _disk) = reopened_log();
     assert!(
         log.can_plan_without_io(30, usize::MAX),
         "the tail begins here"

@@ -492,7 +492,7 @@ impl State {
         Ok((row.end_position(), row.end_offset(), newest))
     }
 
-    fn term_of(&self, index: u64) -> u64 {
+    pub fn term_of(&self, index: u64) -> u64 {
         let after = self.terms.partition_point(|t| t.index <= index);
         after.checked_sub(1).map_or(0, |at| self.terms[at].term)
     }

@@ -553,10 +553,7 @@ impl Apply for PartitionState {
     }
 
     fn snapshot_at(&self, point: EntryId) -> Bytes {
-        let end = self
-            .log
-            .entry_row(point.index + 1)
-            .map_or_else(|| self.log.bounds().end_offset, |row| row.base_offset);
+        let end = self.log.offset_at(point.index + 1);
         let high_watermark = self.progress.high_watermark();
         let transactions = self.transactions.as_of(end, high_watermark);
         let producers = self

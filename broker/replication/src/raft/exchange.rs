@@ -272,16 +272,7 @@ impl GroupEndpoint {
         let (log, id) = (&self.candidacy.log, wire::entry_id_in(id));
         let bounds = log.bounds();
         let is_purged = bounds.purged.is_some_and(|purged| id.index <= purged.index);
-        let may_be_here = bounds.last.is_some_and(|last| id.index <= last.index);
-        // The terms are in memory, unlike the entry's index row.
-        let has_term = || {
-            let start = log
-                .terms()
-                .into_iter()
-                .rfind(|start| start.index <= id.index);
-            start.is_some_and(|start| start.term == id.term)
-        };
-        is_purged || may_be_here && has_term()
+        is_purged || log.term_at(id.index) == Some(id.term)
     }
 
     fn leads(&self) -> bool {

@@ -30,7 +30,7 @@ pub(super) const MEMBERSHIP: u8 = 1;
 /// Bytes of one answer to replication: large enough for one full batch, small enough for a frame between brokers.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-static REPLICATION_READS: ReadThreads = ReadThreads::new();
+pub(super) static REPLICATION_READS: ReadThreads = ReadThreads::new();
 
 #[derive(Clone)]
 pub(super) struct LogStore {
@@ -294,6 +294,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let keep = last_log_id.map(|id| id.index());
+        // The truncation reads these rows under the log's lock.
+        if let Some(index) = keep.filter(|index| !self.log.are_rows_cached(*index)) {
+            let log = self.log.clone();
+            Box::pin(REPLICATION_READS.run(move || log.prefetch_rows(index))).await?;
+        }
         durable(|done| {
             self.log
                 .truncate_after(keep, done)

@@ -130,11 +130,12 @@ impl<A: Apply> Group<A> {
         let log = self.machine.log();
         let is_durable = self.machine.synced().is_some_and(|id| id.index >= index);
         let is_purged = || log.bounds().purged.is_some_and(|id| id.index >= index);
-        let matches = || {
-            log.entry_row(index)
-                .is_some_and(|row| row.id().term == term)
+        // A damaged log may have lost entries that it still lists.
+        let found = || match log.fenced() {
+            None => log.term_at(index),
+            Some(_) => log.entry_row(index).map(|row| row.term),
         };
-        is_durable && (matches() || is_purged())
+        is_durable && (found() == Some(term) || is_purged())
     }
 }
 

@@ -153,6 +153,41 @@ async fn what_is_purged_is_nothing_to_send_and_no_failure_of_the_disk() {
     assert_eq!(store.limited_get_log_entries(4, 10).await.unwrap().len(), 6);
 }
 
+#[test]
+fn a_snapshot_reads_no_cold_index_on_the_runtime() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder
+        .enable_time()
+        .max_blocking_threads(1)
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, log, mut machine) = open(dir.path(), None);
+        fill(&log, &mut machine).await;
+        log.roll();
+        let mut next = crate::test_support::records(1, 10..11);
+        next[0].base_offset = log.bounds().end_offset;
+        super::log_store::durable(|done| log.append(next, done).map_err(io::Error::other))
+            .await
+            .unwrap();
+        disk.checkpoint().unwrap();
+        drop((machine, log));
+        disk.close().unwrap();
+
+        let (_disk, log, mut machine) = open(dir.path(), Some(3));
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let _only_blocking_thread = tokio::task::spawn_blocking(move || released.recv());
+        let mut build = Box::pin(machine.build_snapshot());
+        assert!(build.as_mut().now_or_never().is_none());
+        assert!(!log.are_rows_cached(4), "the runtime has read the index");
+        drop(release);
+        let built = build.await.unwrap();
+        assert_eq!(Travelling::decode(&built.snapshot).unwrap().next_offset, 3);
+        assert_eq!(*built.meta.last_membership.membership(), members(&[1]));
+    });
+}
+
 #[tokio::test]
 async fn a_later_point_has_the_members_of_its_time() {
     let dir = tempfile::tempdir().unwrap();

@@ -8,7 +8,7 @@
 
 use super::codec::{Image, decode_image, decode_membership, encode_image};
 use super::files::{Inbox, Travelling};
-use super::log_store::{MEMBERSHIP, durable};
+use super::log_store::{MEMBERSHIP, REPLICATION_READS, durable};
 use super::role::RoleCell;
 use super::types::{
     EntryKind, LogId, Outcome, Payload, Proposal, StoredMembership, TypeConfig, log_id,
@@ -164,10 +164,7 @@ impl Machine {
         let (term, index) = (id.committed_leader_id().term, id.index());
         let outcome = match payload {
             Payload::Blank => {
-                let end = self
-                    .log
-                    .entry_row(index)
-                    .map_or_else(|| self.log.bounds().end_offset, |row| row.base_offset);
+                let end = self.log.offset_at(index);
                 if self.role.leads_in(term) {
                     inner.owner.is_elected();
                     self.role
@@ -185,14 +182,6 @@ impl Machine {
         };
         inner.applied = Some(id);
         Ok(outcome)
-    }
-
-    /// The offset of the first entry behind `point`: where a log begins that has the snapshot below it.
-    fn offset_after(&self, point: EntryId) -> i64 {
-        match self.log.entry_row(point.index + 1) {
-            Some(row) => row.base_offset,
-            None => self.log.bounds().end_offset,
-        }
     }
 
     /// Saves the state as of now for the next start, before any later change of the log.
@@ -247,15 +236,45 @@ impl Machine {
         }
     }
 
-    /// A snapshot at the owner's point; at the last applied entry if the owner names none.
-    fn snapshot(&self) -> SnapshotOf<TypeConfig, Bytes> {
-        let mut inner = self.inner.lock();
+    /// The owner's point; the last applied entry if the owner names none.
+    fn snapshot_point(&self, inner: &Inner<dyn Apply>) -> Option<EntryId> {
         let applied = inner.applied.as_ref().map(entry_id);
         let purged = self.log.bounds().purged.filter(|purged| {
             applied.is_some_and(|id| id.index >= purged.index)
                 || inner.purged_at_open == Some(*purged)
         });
-        let point = inner.point().max(purged).or(applied);
+        inner.point().max(purged).or(applied)
+    }
+
+    /// Loads the index rows that [`Self::snapshot`] reads under the locks. A partition's snapshot rarely reads any.
+    async fn prefetch_snapshot(&self) -> io::Result<()> {
+        let (point, membership_index) = {
+            let inner = self.inner.lock();
+            let index = inner.membership.log_id().as_ref().map(|id| id.index());
+            (self.snapshot_point(&inner), index)
+        };
+        let Some(EntryId { index, .. }) = point else {
+            return Ok(());
+        };
+        if self.log.offset_in_memory(index + 1).is_none() && !self.log.are_rows_cached(index + 1) {
+            let log = self.log.clone();
+            REPLICATION_READS
+                .run(move || log.prefetch_rows(index + 1))
+                .await?;
+        }
+        if membership_index > Some(index) {
+            let log = self.log.clone();
+            REPLICATION_READS
+                .run(move || log.prefetch_last_control(MEMBERSHIP, index))
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn snapshot(&self) -> SnapshotOf<TypeConfig, Bytes> {
+        let mut inner = self.inner.lock();
+        let applied = inner.applied.as_ref().map(entry_id);
+        let point = self.snapshot_point(&inner);
         let snapshot = point.map_or_else(Bytes::new, |point| {
             let state = if point == applied.unwrap_or(point) {
                 inner.owner.capture()
@@ -264,7 +283,7 @@ impl Machine {
             };
             let travelling = Travelling {
                 with_files: false,
-                next_offset: self.offset_after(point),
+                next_offset: self.log.offset_at(point.index + 1),
                 state,
             };
             travelling.encode()
@@ -416,7 +435,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
         if let Some((meta, snapshot)) = self.inner.lock().current.clone() {
             return Ok(Some(Snapshot { meta, snapshot }));
         }
-        Ok(self.log.bounds().purged.map(|_| self.snapshot()))
+        if self.log.bounds().purged.is_none() {
+            return Ok(None);
+        }
+        Box::pin(self.prefetch_snapshot()).await?;
+        Ok(Some(self.snapshot()))
     }
 }
 
@@ -424,6 +447,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, Bytes>, io::Error> {
+        self.prefetch_snapshot().await?;
         let snapshot = self.snapshot();
         // openraft purges up to the snapshot, whose point may have moved since `Group::compact` saved the state.
         let purged = self.log.bounds().purged.map(|id| id.index);

@@ -2,6 +2,8 @@
 
 use super::LogWriter;
 use super::activity::WriteStage;
+use crate::partition::read::load_row;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 #[derive(Debug, Clone, Copy)]
@@ -14,8 +16,18 @@ pub struct WriteProgress {
     pub leads: bool,
     /// It leads, and a majority answers its heartbeats.
     pub leads_majority: bool,
-    /// The size of the first uncommitted batch.
+    /// The size of the first uncommitted batch; 0 while that is read from the disk.
     pub next_batch_bytes: u32,
+}
+
+/// The last lookup of an uncommitted batch whose index row was not in memory.
+#[derive(Default)]
+pub(super) enum ColdBatch {
+    #[default]
+    Unknown,
+    Loading,
+    /// The term and offset of the lookup, and the batch's size.
+    Loaded((u64, i64), u32),
 }
 
 impl LogWriter {
@@ -29,7 +41,7 @@ impl LogWriter {
     }
 
     /// The partition counts as active again with its next write.
-    pub fn take_write_progress(&self) -> WriteProgress {
+    pub fn take_write_progress(self: &Arc<Self>) -> WriteProgress {
         self.activity.is_marked.store(false, SeqCst);
         let has_proposals = self.activity.has(WriteStage::Proposed);
         if has_proposals {
@@ -40,8 +52,8 @@ impl LogWriter {
         let leads = role.leader == Some(self.replica.id) && self.replica.raft.outlook().leads;
         let leads_majority = leads && self.lease.reaches_majority();
         let has_uncommitted = !role.serving || offsets.log_end > offsets.high_watermark;
-        let next_batch = (leads && has_uncommitted)
-            .then(|| self.replica.log.row_at_offset(offsets.high_watermark));
+        let next_batch =
+            (leads && has_uncommitted).then(|| self.batch_bytes(role.term, offsets.high_watermark));
         WriteProgress {
             term: role.term,
             serving: role.serving,
@@ -51,8 +63,29 @@ impl LogWriter {
                 || has_proposals && !leads_majority,
             leads,
             leads_majority,
-            next_batch_bytes: next_batch.flatten().map_or(0, |row| row.length),
+            next_batch_bytes: next_batch.unwrap_or(0),
         }
+    }
+
+    /// The stall detector must not wait for a disk that may be the cause. A cold row is loaded for its next visit.
+    fn batch_bytes(self: &Arc<Self>, term: u64, offset: i64) -> u32 {
+        let log = &self.replica.log;
+        if log.can_plan_without_io(offset, 0) {
+            return log.row_at_offset(offset).map_or(0, |row| row.length);
+        }
+        let mut cold = self.cold_batch.lock();
+        match *cold {
+            ColdBatch::Loaded(key, bytes) if key == (term, offset) => return bytes,
+            ColdBatch::Loading => return 0,
+            _ => *cold = ColdBatch::Loading,
+        }
+        let writer = self.clone();
+        tokio::spawn(async move {
+            let row = load_row(&writer.replica.log, offset).await;
+            let bytes = row.map_or(0, |row| row.length);
+            *writer.cold_batch.lock() = ColdBatch::Loaded((term, offset), bytes);
+        });
+        0
     }
 
     /// Fails the waiting produce requests. A batch that was proposed may still be committed.
