@@ -14,6 +14,7 @@ use super::types::{
 };
 use crate::metrics;
 use bytes::Bytes;
+use futures_util::{Stream, stream};
 use logd_storage::{Entry, EntryId, Kind, Log, ReadError};
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -199,6 +200,26 @@ impl RaftLogReader<TypeConfig> for LogStore {
         } else {
             self.read(from, to, usize::MAX).await
         }
+    }
+
+    /// As openraft's own, without its box for every apply.
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = Result<RaftEntry, io::Error>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (entries, error) = match self.try_get_log_entries(range).await {
+            Ok(entries) => (entries, None),
+            Err(error) => (Vec::new(), Some(Err::<RaftEntry, io::Error>(error))),
+        };
+        stream::iter(
+            entries
+                .into_iter()
+                .map(Ok::<RaftEntry, io::Error>)
+                .chain(error),
+        )
     }
 
     /// A replication may begin with outdated orders: those of a former leader, or those that a

@@ -193,13 +193,13 @@ impl Shared {
             .store(was_busy && had_backlog, Ordering::Relaxed);
     }
 
-    fn next_turn(&self) -> Vec<Runnable> {
+    fn next_turn(&self, turn: &mut Vec<Runnable>) {
         let mut ready = self.ready.lock();
         let count = ready.tasks.len().min(TASKS_PER_TURN);
         if count == TASKS_PER_TURN {
             self.had_backlog.store(true, Ordering::Relaxed);
         }
-        ready.tasks.drain(..count).collect()
+        turn.extend(ready.tasks.drain(..count));
     }
 
     /// Counts the worker as idle, unless tasks are queued.
@@ -212,9 +212,11 @@ impl Shared {
         ready.tasks.is_empty()
     }
 
-    fn run_turn(self: &Arc<Self>) {
+    fn run_turn(self: &Arc<Self>, buffers: &mut TurnBuffers) {
         let _entered = self.enter();
-        for task in self.next_turn() {
+        swap_woken(&mut buffers.woken);
+        self.next_turn(&mut buffers.tasks);
+        for task in buffers.tasks.drain(..) {
             task.run();
             for (nth, task) in std::iter::from_fn(next_woken).enumerate() {
                 if nth < CHAIN_MAX {
@@ -224,7 +226,23 @@ impl Shared {
                 }
             }
         }
+        swap_woken(&mut buffers.woken);
     }
+}
+
+/// Empty between a worker's turns; kept for their capacity.
+#[derive(Default)]
+struct TurnBuffers {
+    tasks: Vec<Runnable>,
+    woken: VecDeque<Runnable>,
+}
+
+fn swap_woken(other: &mut VecDeque<Runnable>) {
+    ENTERED.with_borrow_mut(|entered| {
+        if let Some(entered) = entered {
+            std::mem::swap(&mut entered.woken, other);
+        }
+    });
 }
 
 fn next_woken() -> Option<Runnable> {
@@ -248,10 +266,11 @@ struct WorkerPool(Arc<Shared>);
 impl WorkerPool {
     async fn work(self: Arc<Self>, workers: u32) {
         let wake = Arc::new(Notify::new());
+        let mut buffers = TurnBuffers::default();
         loop {
             let begun = Instant::now();
             // tokio's budget is meant for one task; a turn has a limit of its own.
-            tokio::task::coop::unconstrained(async { self.0.run_turn() }).await;
+            tokio::task::coop::unconstrained(async { self.0.run_turn(&mut buffers) }).await;
             if let Some(is_busy) = self.0.load.lock().add_turn(begun, Instant::now(), workers) {
                 self.0.end_load_window(is_busy);
             }
