@@ -3,6 +3,7 @@
 use super::error::ProduceError;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use logd_base::metrics::TopicTraffic;
 use logd_proto::produce::{ProducePartitionResponse, ProduceTopicResponse};
 use logd_replication::partition::{AppendError, Appended, Partition, PendingAppend};
 use logd_replication::raft::Countdown;
@@ -39,26 +40,63 @@ impl PendingCommits {
         let mut fill = |(topic, partition): (usize, usize), response| {
             topics[topic].partitions[partition] = response;
         };
+        let mut traffic = TrafficSum::default();
         self.batches.retain_mut(|(position, batch)| {
-            let Some(response) = batch.response(version).now_or_never() else {
+            let Some(response) = batch.response(version, &mut traffic).now_or_never() else {
                 return true;
             };
             fill(*position, response);
             false
         });
+        drop(traffic);
         if self.batches.is_empty() {
             return;
         }
         // Concurrently: a partition's sequencer learns of a failure when the batch is polled.
         let rest = FuturesUnordered::new();
         for (position, mut batch) in self.batches {
-            rest.push(async move { (position, batch.response(version).await) });
+            rest.push(async move {
+                let mut traffic = TrafficSum::default();
+                let response = batch.response(version, &mut traffic).await;
+                (position, response)
+            });
         }
         let all = rest.for_each(|(position, response)| {
             fill(position, response);
             std::future::ready(())
         });
         let _ = unconstrained(timeout_at(deadline.into(), all)).await;
+    }
+}
+
+/// The traffic of consecutive batches of one topic. It reaches the topic's shared counters when it is dropped.
+#[derive(Default)]
+struct TrafficSum {
+    topic: Option<Arc<TopicTraffic>>,
+    records: u64,
+    bytes: u64,
+}
+
+impl TrafficSum {
+    fn add(&mut self, topic: &Arc<TopicTraffic>, records: u64, bytes: u64) {
+        if self.topic.as_ref().is_some_and(|t| Arc::ptr_eq(t, topic)) {
+            self.records += records;
+            self.bytes += bytes;
+        } else {
+            *self = Self {
+                topic: Some(topic.clone()),
+                records,
+                bytes,
+            };
+        }
+    }
+}
+
+impl Drop for TrafficSum {
+    fn drop(&mut self) {
+        if let Some(topic) = &self.topic {
+            topic.produced(self.records, self.bytes);
+        }
     }
 }
 
@@ -78,9 +116,13 @@ pub(super) struct PendingBatch {
 
 impl PendingBatch {
     /// Cancel safe.
-    async fn response(&mut self, version: i16) -> ProducePartitionResponse {
+    async fn response(
+        &mut self,
+        version: i16,
+        traffic: &mut TrafficSum,
+    ) -> ProducePartitionResponse {
         let index = self.partition.index();
-        match self.committed().await {
+        match self.committed(traffic).await {
             Ok(Appended {
                 base_offset,
                 log_start,
@@ -95,13 +137,13 @@ impl PendingBatch {
         }
     }
 
-    async fn committed(&mut self) -> Result<Appended, AppendError> {
+    async fn committed(&mut self, traffic: &mut TrafficSum) -> Result<Appended, AppendError> {
         let appended = match self.appended {
             Some(appended) => appended,
             None => {
                 let appended = (&mut self.appending).await?;
                 if appended.duplicate_of.is_none() {
-                    self.partition.traffic().produced(self.records, self.bytes);
+                    traffic.add(self.partition.traffic(), self.records, self.bytes);
                 }
                 *self.appended.insert(appended)
             }
