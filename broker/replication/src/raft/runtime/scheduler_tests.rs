@@ -120,7 +120,9 @@ fn load_on_few_groups_does_not_make_batches_wait() {
         (TASKS_PER_TURN, false, false),
     ] {
         (0..tasks).for_each(|_| scheduler.shared.spawn(async {}));
-        scheduler.shared.run_turn();
+        scheduler
+            .shared
+            .run_turn(&mut super::TurnBuffers::default());
         scheduler.shared.end_load_window(was_busy);
         assert_eq!(scheduler.is_busy(), expected, "{tasks} tasks");
     }
