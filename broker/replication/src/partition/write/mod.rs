@@ -56,7 +56,7 @@ pub struct LogWriter {
     replication_factor: AtomicUsize,
     single_copy_forbidden: AtomicBool,
     refused_by_mirror: Mutex<mirror::RefusedWrites>,
-    cold_batch: Mutex<stall::ColdBatch>,
+    next_batch: Mutex<stall::BatchSizeLookup>,
 }
 
 #[derive(Clone)]
@@ -99,7 +99,7 @@ impl LogWriter {
             replication_factor: AtomicUsize::new(usize::MAX),
             single_copy_forbidden: AtomicBool::new(false),
             refused_by_mirror: Mutex::default(),
-            cold_batch: Mutex::default(),
+            next_batch: Mutex::default(),
         })
     }
 

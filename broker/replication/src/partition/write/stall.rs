@@ -20,9 +20,9 @@ pub struct WriteProgress {
     pub next_batch_bytes: u32,
 }
 
-/// The last lookup of an uncommitted batch whose index row was not in memory.
+/// The last lookup of an uncommitted batch. Its index row may leave memory while it is replicated.
 #[derive(Default)]
-pub(super) enum ColdBatch {
+pub(super) enum BatchSizeLookup {
     #[default]
     Unknown,
     Loading,
@@ -69,21 +69,26 @@ impl LogWriter {
 
     /// The stall detector must not wait for a disk that may be the cause. A cold row is loaded for its next visit.
     fn batch_bytes(self: &Arc<Self>, term: u64, offset: i64) -> u32 {
+        let mut lookup = self.next_batch.lock();
+        match *lookup {
+            BatchSizeLookup::Loaded(key, bytes) if key == (term, offset) && bytes > 0 => {
+                return bytes;
+            }
+            BatchSizeLookup::Loading => return 0,
+            _ => {}
+        }
         let log = &self.replica.log;
         if log.can_plan_without_io(offset, 0) {
-            return log.row_at_offset(offset).map_or(0, |row| row.length);
+            let bytes = log.row_at_offset(offset).map_or(0, |row| row.length);
+            *lookup = BatchSizeLookup::Loaded((term, offset), bytes);
+            return bytes;
         }
-        let mut cold = self.cold_batch.lock();
-        match *cold {
-            ColdBatch::Loaded(key, bytes) if key == (term, offset) => return bytes,
-            ColdBatch::Loading => return 0,
-            _ => *cold = ColdBatch::Loading,
-        }
+        *lookup = BatchSizeLookup::Loading;
         let writer = self.clone();
         tokio::spawn(async move {
             let row = load_row(&writer.replica.log, offset).await;
             let bytes = row.map_or(0, |row| row.length);
-            *writer.cold_batch.lock() = ColdBatch::Loaded((term, offset), bytes);
+            *writer.next_batch.lock() = BatchSizeLookup::Loaded((term, offset), bytes);
         });
         0
     }
