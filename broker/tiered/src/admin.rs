@@ -61,7 +61,7 @@ async fn status(
 ) -> RpcResult<api::StatusResponse> {
     let name = request.topic.as_str();
     if request.local {
-        return Ok(Response::new(local_status(context, name, upload)));
+        return Ok(Response::new(local_status(context, name, upload).await));
     }
     // A topic or a restore that another broker has just confirmed must not be missing.
     context.cluster.metadata.catch_up().await;
@@ -95,7 +95,7 @@ async fn status(
         Some(Ok(Err(error))) => error.into(),
         Some(Err(_)) => format!("the bucket did not respond within {PROBE_TIMEOUT:?}"),
     };
-    reports.push(local_status(context, name, upload));
+    reports.push(local_status(context, name, upload).await);
     Ok(Response::new(api::StatusResponse {
         bucket_error,
         ..cluster_status(context, name, reports)

@@ -18,7 +18,36 @@ fn selects(name: &str, topic: &Topic) -> bool {
 }
 
 /// What this broker knows of one topic, or of all for an empty name. With `upload`, it requests what is waiting.
-pub fn local_status(context: &TieredContext, name: &str, upload: bool) -> api::StatusResponse {
+pub async fn local_status(
+    context: &TieredContext,
+    name: &str,
+    upload: bool,
+) -> api::StatusResponse {
+    for partition in context.registry.all() {
+        if let Some(offset) = first_waiting_offset(context, name, &partition) {
+            partition.tier().prefetch_index(offset).await;
+        }
+    }
+    collect_status(context, name, upload)
+}
+
+/// The offset from which a selected leader's lag is measured, if it has any.
+fn first_waiting_offset(context: &TieredContext, name: &str, partition: &Partition) -> Option<i64> {
+    let view = context.cluster.view();
+    let topic = view.topic_by_id(&partition.topic_id())?;
+    if !selects(name, topic)
+        || !partition.raft().is_serving()
+        || upload_mode(topic, &partition.config()) == UploadMode::Stopped
+    {
+        return None;
+    }
+    let uploaded = partition.tier().manifest().unwrap_or_default().remote.end;
+    let offsets = partition.offsets();
+    let first = uploaded.max(offsets.log_start);
+    (first < offsets.high_watermark).then_some(first)
+}
+
+fn collect_status(context: &TieredContext, name: &str, upload: bool) -> api::StatusResponse {
     let (view, node, tasks) = (
         context.cluster.view(),
         context.cluster.node_id(),
@@ -148,8 +177,11 @@ fn partition_status(
     })
 }
 
-pub fn publish_gauges(context: &TieredContext) {
-    let (mut status, view) = (local_status(context, "", false), context.cluster.view());
+pub async fn publish_gauges(context: &TieredContext) {
+    let (mut status, view) = (
+        local_status(context, "", false).await,
+        context.cluster.view(),
+    );
     status.upload_interval_ms = context.settings.snapshot().config.remote.upload_interval_ms;
     // The controller counts what concerns the whole cluster.
     status.restores.clear();

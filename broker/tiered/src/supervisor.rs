@@ -60,7 +60,7 @@ pub async fn run(context: Arc<TieredContext>, local_objects: Option<LocalObjectL
             .fetch_throttle
             .set(settings.config.remote.fetch_bytes_per_second);
         context.reader.evict_idle();
-        status::publish_gauges(&context);
+        status::publish_gauges(&context).await;
         sleep(context.registry.pause(CHECK_INTERVAL)).await;
     }
 }
