@@ -1,7 +1,7 @@
 //! `logd-bench launch`: the clusters of `compare`, for the other subcommands and for scripts.
 
 use super::cluster::system::{System, SystemKind};
-use super::cluster::{Cluster, process};
+use super::cluster::{Cluster, Topology, process};
 use super::machine::Machine;
 use super::options::ClusterOptions;
 use anyhow::{Context, Result, ensure};
@@ -18,6 +18,9 @@ pub struct Options {
     /// The size of each cluster
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=9))]
     brokers: u32,
+    /// Two brokers and a witness, which for Kafka is a third controller. Partitions continue on one replica
+    #[arg(long, conflicts_with = "brokers")]
+    witness: bool,
     #[command(flatten)]
     clusters: ClusterOptions,
     /// A subcommand with its flags, which gets a --broker for each cluster. Without one, the clusters are printed as a
@@ -35,7 +38,11 @@ pub async fn run(options: &Options) -> Result<ExitCode> {
 }
 
 async fn launch(options: &Options) -> Result<ExitCode> {
-    let clusters = start(&options.clusters, options.brokers).await?;
+    let topology = match options.witness {
+        true => Topology::TwoBrokersAndWitness,
+        false => Topology::Brokers(options.brokers),
+    };
+    let clusters = start(&options.clusters, topology).await?;
     if options.subcommand.is_empty() {
         let describe = |cluster: &Cluster| serde_json::json!({ "name": cluster.name, "target": target(cluster), "nodes": cluster.nodes });
         let described: serde_json::Value = clusters.iter().map(describe).collect();
@@ -57,7 +64,7 @@ async fn launch(options: &Options) -> Result<ExitCode> {
     }
 }
 
-async fn start(options: &ClusterOptions, size: u32) -> Result<Vec<Cluster>> {
+async fn start(options: &ClusterOptions, topology: Topology) -> Result<Vec<Cluster>> {
     options.create_directories()?;
     let machine = Machine::detect(&options.data_dir)?;
     let mut clusters = Vec::new();
@@ -70,7 +77,7 @@ async fn start(options: &ClusterOptions, size: u32) -> Result<Vec<Cluster>> {
         let system = System::prepare(&spec, &options.kafka).await?;
         eprintln!("{}: {}", spec.name, system.info.version);
         let logs = options.out.join("logs");
-        let cluster = Cluster::start(&system, size, &options.data_dir, &logs).await?;
+        let cluster = Cluster::start(&system, topology, &options.data_dir, &logs).await?;
         cluster.supervise(&machine, cluster.wait_ready()).await?;
         clusters.push(cluster);
     }

@@ -3,8 +3,8 @@
 //! For each cluster size, every system is started and warmed once. In each round the systems take turns at running all
 //! workloads of that size, while the others are suspended. A system that fails drops out for that size.
 
-use super::cluster::Cluster;
 use super::cluster::system::{System, SystemSpec};
+use super::cluster::{Cluster, Topology};
 use super::disk::DiskChecks;
 use super::machine::Machine;
 use super::options::Options;
@@ -118,7 +118,7 @@ impl<'a> Runner<'a> {
         self.log(&format!("{name}: preparing a cluster of {size}"));
         let cluster = Cluster::start(
             system,
-            size,
+            Topology::Brokers(size),
             &self.options.clusters.data_dir,
             &self.options.clusters.out.join("logs"),
         )

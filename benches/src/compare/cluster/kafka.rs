@@ -1,4 +1,4 @@
-//! Fetches and configures Apache Kafka, with every node as both broker and KRaft controller.
+//! Fetches and configures Apache Kafka, with every node as a KRaft controller.
 
 use super::node::Node;
 use super::process::{self, Process};
@@ -140,24 +140,38 @@ fn properties(node: &Node, cluster: &[Node], settings: &BTreeMap<String, String>
         .map(|voter| format!("{}@{}", voter.id, voter.peer_address))
         .collect();
     let voters = voters.join(",");
-    let replicas = cluster.len().min(3);
-    let majority = replicas / 2 + 1;
+    let brokers = cluster.iter().filter(|node| !node.is_witness).count();
+    let replicas = brokers.min(3);
+    // With a witness, a partition continues on one replica.
+    let min_isr = if brokers < cluster.len() {
+        1
+    } else {
+        replicas / 2 + 1
+    };
     // The harness needs its own listeners, so the setting adds to them.
     let more = settings
         .get("listeners")
         .map_or(String::new(), |more| format!(",{more}"));
+    let controller = format!("CONTROLLER://{peer_address}");
+    let (roles, listeners) = match node.is_witness {
+        true => ("controller", controller),
+        false => (
+            "broker,controller",
+            format!("PLAINTEXT://{client_address},{controller}{more}"),
+        ),
+    };
     let mut text = format!(
-        "process.roles=broker,controller\n\
+        "process.roles={roles}\n\
          node.id={id}\n\
          controller.quorum.voters={voters}\n\
          controller.listener.names=CONTROLLER\n\
-         listeners=PLAINTEXT://{client_address},CONTROLLER://{peer_address}{more}\n\
+         listeners={listeners}\n\
          log.dirs=data\n\
          auto.create.topics.enable=false\n\
          offsets.topic.replication.factor={replicas}\n\
          share.coordinator.state.topic.replication.factor={replicas}\n\
-         share.coordinator.state.topic.min.isr={majority}\n\
-         min.insync.replicas={majority}\n\
+         share.coordinator.state.topic.min.isr={min_isr}\n\
+         min.insync.replicas={min_isr}\n\
          group.initial.rebalance.delay.ms=0\n\
          log.initial.task.delay.ms=100\n\
          log.segment.delete.delay.ms=100\n"

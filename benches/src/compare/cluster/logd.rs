@@ -50,6 +50,13 @@ impl Logd {
         }
         command.env("LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS", "0");
         command.env("LOGD_TOPICS__AUTO_CREATE", "false");
+        if node.is_witness {
+            command.arg("--witness");
+        }
+        if cluster.iter().any(|node| node.is_witness) {
+            command.env("LOGD_TOPICS__DEFAULT_REPLICATION_FACTOR", "2");
+            command.env("LOGD_TOPICS__SINGLE_COPY", "true");
+        }
         for (key, value) in settings {
             command.env(
                 format!("LOGD_{}", key.replace('.', "__").to_uppercase()),

@@ -27,13 +27,21 @@ use tempfile::TempDir;
 const RESUME_DELAY: Duration = Duration::from_secs(3);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
+#[derive(Clone, Copy)]
+pub enum Topology {
+    Brokers(u32),
+    TwoBrokersAndWitness,
+}
+
 #[derive(Default)]
 pub struct Cluster {
     pub name: String,
     endpoint: Endpoint,
+    /// Without the witness.
     pub nodes: Vec<Node>,
     // Declared before `directory`, so that the processes are gone when their data is removed.
     brokers: Vec<Process>,
+    witness: Option<Process>,
     directory: Option<TempDir>,
     is_suspended: Cell<bool>,
     /// The topics of the current trial.
@@ -43,7 +51,7 @@ pub struct Cluster {
 impl Cluster {
     pub async fn start(
         system: &System,
-        size: u32,
+        topology: Topology,
         data_dir: &Path,
         log_dir: &Path,
     ) -> Result<Self> {
@@ -60,7 +68,14 @@ impl Cluster {
         };
         let directory = TempDir::with_prefix_in("logd-bench-", data_dir)
             .with_context(|| format!("cannot write to {}", data_dir.display()))?;
-        let nodes = Node::allocate(size, directory.path())?;
+        let (size, has_witness) = match topology {
+            Topology::Brokers(count) => (count, false),
+            Topology::TwoBrokersAndWitness => (3, true),
+        };
+        let mut nodes = Node::allocate(size, directory.path())?;
+        if let Some(last) = nodes.last_mut() {
+            last.is_witness = has_witness;
+        }
         let mut brokers = Vec::new();
         for node in &nodes {
             let log = log_dir.join(format!("{name}-{}-of-{size}.log", node.id));
@@ -74,6 +89,8 @@ impl Cluster {
                 &log,
             )?);
         }
+        let witness = if has_witness { brokers.pop() } else { None };
+        nodes.truncate(brokers.len());
         let addresses: Vec<_> = nodes
             .iter()
             .map(|node| node.client_address.as_str())
@@ -83,6 +100,7 @@ impl Cluster {
             endpoint: Endpoint::plaintext(&addresses.join(",")),
             nodes,
             brokers,
+            witness,
             directory: Some(directory),
             ..Self::default()
         })
@@ -127,7 +145,7 @@ impl Cluster {
         if let Some(directory) = &self.directory {
             machine.check_free_space(directory.path())?;
         }
-        self.brokers.iter().try_for_each(Process::check_running)
+        self.processes().try_for_each(Process::check_running)
     }
 
     /// Waits until each local broker lists all of them as live.
@@ -232,9 +250,13 @@ impl Cluster {
         }
     }
 
+    fn processes(&self) -> impl Iterator<Item = &Process> {
+        self.brokers.iter().chain(&self.witness)
+    }
+
     fn signal(&self, signal: Signal) {
-        for broker in &self.brokers {
-            broker.signal(signal);
+        for process in self.processes() {
+            process.signal(signal);
         }
     }
 }

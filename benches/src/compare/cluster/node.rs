@@ -11,6 +11,9 @@ pub struct Node {
     /// logd's inter-broker listener, or Kafka's controller listener.
     pub peer_address: String,
     pub directory: PathBuf,
+    /// Votes on the metadata and holds no partitions: logd's witness, or a dedicated Kafka controller.
+    #[serde(skip)]
+    pub is_witness: bool,
 }
 
 impl Node {
@@ -27,6 +30,7 @@ impl Node {
                     client_address: address()?,
                     peer_address: address()?,
                     directory: parent.join(id.to_string()),
+                    is_witness: false,
                 })
             })
             .collect()
