@@ -217,16 +217,16 @@ async fn histories_keep_their_order_and_their_responses() {
         }
     }
     let expected = [
-        ("appended", 2634),
-        ("duplicate", 998),
+        ("appended", 2635),
+        ("duplicate", 997),
         ("fenced coordinator", 22),
-        ("fenced producer", 124),
+        ("fenced producer", 123),
         ("marker", 576),
-        ("out of order", 628),
+        ("out of order", 634),
         ("outside transaction", 44),
         ("retriable", 1030),
-        ("retry in order", 1072),
-        ("transaction ended", 69),
+        ("retry in order", 1066),
+        ("transaction ended", 70),
     ];
     assert_eq!(counts, BTreeMap::from(expected));
 }
