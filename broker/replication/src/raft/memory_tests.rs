@@ -151,5 +151,5 @@ fn a_lone_replicated_batch_has_an_allocation_budget() {
     replicas.append(10, 1);
     let allocations = replicas.append(20, 1).count_total / 20;
     println!("{allocations} allocations per batch");
-    assert!(allocations <= 144);
+    assert!(allocations <= 131);
 }
