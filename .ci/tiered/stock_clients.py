@@ -57,7 +57,8 @@ class Scenario:
         replicas = [new, *(node for node in partition["replicas"] if node != partition["leader"])]
         with self.twins.reading(and_writing=True):
             cluster.logctl("partition", "move", f"{TIERED}/0", "--to", ",".join(map(str, replicas)), "--watch")
-            cluster.logctl("partition", "transfer-leader", f"{TIERED}/0", "--to", new)
+            transfer = ("partition", "transfer-leader", f"{TIERED}/0", "--to", str(new))
+            until(DEADLINE, "the leader is transferred", lambda: cluster.try_logctl(*transfer).returncode == 0)
         self.twins.wait_tiered()
         self.twins.check()
 
