@@ -1,7 +1,7 @@
 //! Takes clients' requests to the brokers, and the responses back. Network partitions do not affect clients.
 
 use super::process::Inbound;
-use super::requests::{ClientId, Request, Response, describe, describe_request};
+use super::requests::{AppendOrder, ClientId, Request, Response, describe, describe_request};
 use super::world::{Event, World};
 use crate::invariants::{Batch, Seen};
 use crate::workloads::producer::Fresh;
@@ -17,6 +17,7 @@ const TRICKLE_MS: u64 = 3_000;
 pub struct Connection {
     last_arrival: u64,
     broken_until: u64,
+    append_order: AppendOrder,
 }
 
 pub struct SentRequest {
@@ -26,6 +27,7 @@ pub struct SentRequest {
     /// The process that accepted its connection.
     pid: u64,
     is_answered: bool,
+    append_order: AppendOrder,
     arrived_at: u64,
     /// The end of what its partition had acknowledged when it arrived.
     acked_end: i64,
@@ -80,6 +82,7 @@ impl World {
     /// A connection keeps the order. After a loss it loses everything, until the client notices.
     fn send_as(&mut self, client: ClientId, broker: usize, request: Request) -> u64 {
         let (op, now, broker) = (self.next_id(), self.now, broker % self.brokers.len());
+        let connection = self.connections.entry((client, broker)).or_default();
         self.requests.insert(
             op,
             SentRequest {
@@ -88,6 +91,7 @@ impl World {
                 request,
                 pid: self.brokers[broker].pid,
                 is_answered: false,
+                append_order: connection.append_order.clone(),
                 arrived_at: 0,
                 acked_end: 0,
             },
@@ -126,10 +130,14 @@ impl World {
         self.trace
             .detail(|| format!("{at} gets request {op}: {}", describe_request(&request)));
         let key = self.partitions.borrow().get(&request.partition()).copied();
+        let connection = sent.append_order.clone();
         match self.brokers[at].is_ready() && self.brokers[at].pid == sent.pid {
-            true => self.brokers[at]
-                .inbox
-                .push(Inbound::Request { op, key, request }),
+            true => self.brokers[at].inbox.push(Inbound::Request {
+                op,
+                key,
+                connection,
+                request,
+            }),
             false => self.schedule(1, Event::RequestEnds(op, Some(Response::Down))),
         }
     }

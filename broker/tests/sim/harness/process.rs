@@ -3,7 +3,7 @@
 //! Dropping it is a crash: its tasks end between two polls.
 
 use super::net::{Answer, Message, NetError, OnAnswer, Outbox, OutgoingMessage};
-use super::requests::{Request, Response, serve};
+use super::requests::{AppendOrder, Request, Response, serve};
 use super::services::{Catalog, Services};
 use futures_util::FutureExt;
 use logd::cluster::SyncLatencies;
@@ -30,6 +30,7 @@ pub enum Inbound {
     Request {
         op: u64,
         key: Option<LogKey>,
+        connection: AppendOrder,
         request: Request,
     },
 }
@@ -123,12 +124,19 @@ impl Process {
                     }
                 })
             }
-            Inbound::Request { op, key, request } => Box::pin(async move {
+            Inbound::Request {
+                op,
+                key,
+                connection,
+                request,
+            } => Box::pin(async move {
                 let response = match (request, state.services.get(), state.member().zip(key)) {
                     (Request::Service(call), Some(Some(services)), _) => {
                         Response::Service((call.run)(services.clone()).await)
                     }
-                    (request, _, Some((member, key))) => serve(member, key, request).await,
+                    (request, _, Some((member, key))) => {
+                        serve(member, key, connection, request).await
+                    }
                     _ => Response::Down,
                 };
                 OutgoingMessage::Response { op, response }

@@ -5,7 +5,7 @@ use super::services::{AnyResponse, ServiceCall};
 use futures_util::future::BoxFuture;
 use logd::node::Member;
 use logd::partition::{
-    AppendError, Appended, Leadership, MarkerRequest, Partition, PartitionVerifier,
+    AppendError, Appended, Leadership, MarkerRequest, Partition, PartitionVerifier, PendingAppend,
     ProducerConnection, ReadError, ReadOutcome, ReadRequest, ValidBatch, VerificationError,
 };
 use logd_proto::Uuid;
@@ -153,10 +153,18 @@ pub enum Response {
     Down,
 }
 
-pub async fn serve(member: &Member, key: LogKey, request: Request) -> Response {
+/// A broker reads a connection's next request only after it has queued a Produce request's batches, which can wait for the disk.
+pub type AppendOrder = Arc<tokio::sync::Mutex<()>>;
+
+pub async fn serve(
+    member: &Member,
+    key: LogKey,
+    connection: AppendOrder,
+    request: Request,
+) -> Response {
     let (topic, index) = (Uuid::from_bytes(key.topic), key.partition as i32);
     let mut response = match member.registry.get(&topic, index) {
-        Some(replica) => serve_replica(replica, request).await,
+        Some(replica) => serve_replica(replica, connection, request).await,
         None => {
             if let Request::Produce { batch, .. } = &request {
                 member
@@ -184,13 +192,24 @@ pub async fn serve(member: &Member, key: LogKey, request: Request) -> Response {
     response
 }
 
-async fn serve_replica(partition: Arc<Partition>, ask: Request) -> Response {
+async fn append_in_order(
+    connection: AppendOrder,
+    queue: impl Future<Output = Result<PendingAppend, AppendError>>,
+) -> Response {
+    let turn = connection.lock().await;
+    let queued = queue.await;
+    drop(turn);
+    Response::Appended(async { queued?.await }.await)
+}
+
+async fn serve_replica(
+    partition: Arc<Partition>,
+    connection: AppendOrder,
+    ask: Request,
+) -> Response {
     match ask {
         Request::Produce { batch, .. } => {
-            Response::Appended(match partition.writer().append(batch).await {
-                Ok(appending) => appending.await,
-                Err(refused) => Err(refused),
-            })
+            append_in_order(connection, partition.writer().append(batch)).await
         }
         Request::Write {
             partition: index,
@@ -205,10 +224,7 @@ async fn serve_replica(partition: Arc<Partition>, ask: Request) -> Response {
             let written = partition
                 .writer()
                 .append_from(batch, Some(client), Some(transaction));
-            Response::Appended(match written.await {
-                Ok(appending) => appending.await,
-                Err(refused) => Err(refused),
-            })
+            append_in_order(connection, written).await
         }
         Request::End { ending, .. } => {
             Response::Ended(partition.writer().end_transaction(ending, None).await)
