@@ -122,6 +122,7 @@ impl<A: Apply> Group<A> {
         let delays_commits = Arc::new(AtomicBool::new(spec.client_data));
         let server_metrics = ServerMetricsCell::default();
         let network = Network {
+            replica: spec.replica,
             server_metrics: server_metrics.clone(),
             delays_commits: delays_commits.clone(),
             key,

@@ -221,6 +221,20 @@ async fn openrafts_lease_blocks_no_transfer_resignation_or_fence() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_old_leader_steps_down_when_a_later_one_has_resigned_in_its_favour() {
+    let (_cluster, [old, resigned]) = TestCluster::start(Timers::None).await;
+    let term = old.role().term;
+    // Leaves the same vote as if it had led meanwhile.
+    resigned.resign(1);
+    sleep(SECOND).await;
+    old.hail().await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!((old.role().term, old.is_serving()), (term + 1, false));
+    old.take_over().await.unwrap();
+    assert_eq!(old.serving(SECOND).await.unwrap().term, term + 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_is_elected_after_its_removal_resigns() {
     let (cluster, [leader, _voter, removed]) = TestCluster::start(Timers::None).await;
     let (term, index) = removed.last_entry();

@@ -16,7 +16,7 @@ use super::parcels;
 use super::pipeline::{InFlightAppend, pipeline};
 use super::room::{FullDisks, NO_ROOM, id_of};
 use super::throttle::Throttle;
-use super::types::{AppendResult, CallError, DiskId, LogId, RaftVote, TypeConfig};
+use super::types::{AppendResult, CallError, DiskId, LeaderId, LogId, RaftVote, TypeConfig};
 use super::wire::{self, AppendRange, WireError};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
@@ -31,9 +31,10 @@ use openraft::impls::BasicNode;
 use openraft::metrics::RaftServerMetrics;
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use openraft::vote::RaftLeaderId;
 use std::future::Future;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -105,6 +106,7 @@ pub(super) type ServerMetricsCell =
     Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>>>;
 
 pub(super) struct Network {
+    pub replica: DiskId,
     pub key: LogKey,
     pub generation: u32,
     pub transport: Arc<dyn Transport>,
@@ -122,6 +124,7 @@ pub(super) struct Peer {
     topic_id: Bytes,
     key: LogKey,
     generation: u32,
+    from: DiskId,
     to: DiskId,
     transport: Arc<dyn Transport>,
     candidacy: Candidacy,
@@ -144,6 +147,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             topic_id: Bytes::copy_from_slice(&self.key.topic),
             key: self.key,
             generation: self.generation,
+            from: self.replica,
             to: target,
             transport: self.transport.clone(),
             candidacy: self.candidacy.clone(),
@@ -288,9 +292,28 @@ impl Peer {
         answer: Kind,
         range: AppendRange,
     ) -> Result<AppendResult, RPCError<TypeConfig>> {
-        match answer {
-            Kind::Appended(response) => wire::appended_in(response, range).map_err(not_understood),
-            other => Err(self.unexpected(&other)),
+        let Kind::Appended(response) = answer else {
+            return Err(self.unexpected(&answer));
+        };
+        let mut result = wire::appended_in(response, range).map_err(not_understood)?;
+        if let Err(AppendError::HigherVote(vote)) = &mut result {
+            *vote = self.vote_to_adopt(*vote);
+        }
+        Ok(result)
+    }
+
+    /// What openraft may adopt from a peer that rejects a request because of `vote`.
+    ///
+    /// A leader resigns by voting for its successor, unasked. If the successor adopted that vote, openraft would take it for
+    /// its own election, and keep the leadership or candidacy of an older term. A vote for the peer ends both.
+    fn vote_to_adopt(&self, vote: RaftVote) -> RaftVote {
+        let term = vote.leader_id.term;
+        if vote.leader_id != LeaderId::new(term, self.from) {
+            return vote;
+        }
+        RaftVote {
+            leader_id: LeaderId::new(term, self.to),
+            committed: false,
         }
     }
 
@@ -543,6 +566,10 @@ impl Peer {
             .await?
         {
             Kind::SnapshotTaken(response) => wire::vote_in(response.vote)
+                .map(|theirs| match theirs == *vote {
+                    true => theirs,
+                    false => self.vote_to_adopt(theirs),
+                })
                 .map(SnapshotResponse::new)
                 .map_err(not_understood),
             other => Err(self.unexpected(&other)),
@@ -560,10 +587,14 @@ impl Peer {
             return Err(RPCError::Network(NetworkError::new(&why)));
         }
         let kind = Kind::Vote(wire::ask_vote_out(&request, pre_vote));
-        match self.call(kind, option.soft_ttl()).await? {
-            Kind::Voted(response) => wire::voted_in(response).map_err(not_understood),
-            other => Err(self.unexpected(&other)),
+        let mut response = match self.call(kind, option.soft_ttl()).await? {
+            Kind::Voted(response) => wire::voted_in(response).map_err(not_understood)?,
+            other => return Err(self.unexpected(&other)),
+        };
+        if !response.vote_granted {
+            response.vote = self.vote_to_adopt(response.vote);
         }
+        Ok(response)
     }
 }
 
