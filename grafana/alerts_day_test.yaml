@@ -44,3 +44,16 @@ tests:
             exp_annotations: *stuck
       # A day later nobody has cared.
       - { alertname: LogdGroupFallsBehind, eval_time: 28h }
+
+  - name: certificates that expire within a month, or have expired
+    interval: 5m
+    input_series:
+      - { series: 'logd_tls_certificate_remaining_seconds{job="logd",instance="expiring"}', values: "2000000-300x13" }
+      - { series: 'logd_tls_certificate_remaining_seconds{job="logd",instance="expired"}', values: "0x13" }
+      - { series: 'logd_tls_certificate_remaining_seconds{job="logd",instance="renewed"}', values: "2000000x6 7000000x6" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="LogdCertificateExpires",alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - { labels: '{instance="expiring"}', value: 1 }
+          - { labels: '{instance="expired"}', value: 1 }
