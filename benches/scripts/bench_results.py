@@ -6,7 +6,6 @@ A section that fails or times out keeps its logs and does not stop the others; t
 import argparse
 import contextlib
 import ctypes
-import json
 import os
 import re
 import shlex
@@ -25,6 +24,7 @@ from harness import driver
 from harness.ports import HOST, free_port
 from harness.process import clean_environment
 from harness.report import DEADLINE, until
+from launcher import LaunchedCluster, launch
 
 PR_SET_CHILD_SUBREAPER = 36
 ROUNDS = 3
@@ -35,16 +35,6 @@ LIBRDKAFKA_CONFIG = "#define WITH_C11THREADS 1\n" + "".join(
     f"#define ATOMIC_OP{bits}(a, b, target, value) __atomic_##a##_##b(target, value, __ATOMIC_SEQ_CST)\n"
     for bits in (32, 64)
 )
-
-
-@dataclass(frozen=True)
-class LaunchedCluster:
-    """A cluster of `logd-bench launch`. The address and the directory are its last broker's."""
-
-    kind: str
-    target: str
-    bootstrap: str
-    data: str
 
 
 def run(line: str) -> None:
@@ -78,6 +68,7 @@ class Setup:
     """What a section starts. Its data goes into the working directory."""
 
     options: argparse.Namespace
+    cleanup: contextlib.ExitStack
 
     def scaled(self, amount: int) -> int:
         return max(1, int(amount * self.options.scale))
@@ -93,10 +84,7 @@ class Setup:
 
     def launch(self, arguments: str = "") -> list[LaunchedCluster]:
         """By default one broker of each system. They run until the section ends."""
-        launcher = subprocess.Popen(shlex.split(f"logd-bench launch {arguments} {self.cluster_flags()}"), stdout=subprocess.PIPE)
-        line = launcher.stdout.readline() if launcher.stdout else b""
-        assert line, "the clusters did not start"
-        return [LaunchedCluster(c["name"], c["target"], c["nodes"][-1]["client_address"], c["nodes"][-1]["directory"]) for c in json.loads(line)]
+        return self.cleanup.enter_context(launch(*shlex.split(f"{arguments} {self.cluster_flags()}")))
 
     def three_brokers(self, system: str = "logd") -> list[LaunchedCluster]:
         return self.launch(f"--system {system} --brokers 3")
@@ -241,7 +229,7 @@ def creation(setup: Setup) -> None:
         if system == "kafka":  # a JVM's first topic is much slower
             output_of(f"logd-bench scale --replicas 3 {targets(brokers)} --idle-only --partitions {setup.scaled(200)} --idle 1")
         run(f"logd-bench scale --replicas 3 {targets(brokers)} --idle-only {sizes} --idle {setup.scaled(5)}")
-        until(DEADLINE, "the cluster has stopped", lambda: not kill_children())
+        setup.cleanup.close()
 
 
 def failover(setup: Setup) -> None:
@@ -255,7 +243,7 @@ def two_replicas(setup: Setup) -> None:
 def rebuild(setup: Setup) -> None:
     brokers = setup.three_brokers()
     amounts = f"--gigabytes {setup.scaled(2)} --seconds {setup.scaled(5)}"
-    run(f"logd-bench catch-up --replicas 3 {targets(brokers)} {amounts} --client {setup.client()} --empties {shlex.quote(brokers[0].data)}")
+    run(f"logd-bench catch-up --replicas 3 {targets(brokers)} {amounts} --client {setup.client()} --empties {shlex.quote(brokers[0].brokers[-1].directory)}")
 
 
 def uploads(setup: Setup) -> None:
@@ -299,8 +287,8 @@ def run_section(name: str, options: argparse.Namespace) -> bool:
     os.environ["TMPDIR"] = str(home)
     signal.alarm(SETUP_SECONDS + int(4 * SECONDS[SECTIONS[name]] * max(1, options.scale)))
     try:
-        with contextlib.chdir(home):
-            SECTIONS[name](Setup(options))
+        with contextlib.chdir(home), contextlib.ExitStack() as cleanup:
+            SECTIONS[name](Setup(options, cleanup))
         passed = True
     except Exception:
         traceback.print_exc()
@@ -308,7 +296,7 @@ def run_section(name: str, options: argparse.Namespace) -> bool:
         signal.alarm(0)
         until(DEADLINE, "the section's processes have ended", lambda: not kill_children())
     if not passed:
-        for log in home.glob("*/*.log"):
+        for log in [*home.glob("*/*.log"), *home.glob("*/logs/*.log")]:
             shutil.copy(log, options.out / f"{name}-{log.parent.name}-{log.name}")
     shutil.rmtree(home)
     print(f"\n{name}: {'done' if passed else 'FAILED'} after {time.monotonic() - began:.0f} s")
