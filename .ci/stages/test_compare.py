@@ -128,6 +128,12 @@ class CompareTest(unittest.TestCase):
         self.spawn([*launch, "--", "scale", "--replicas=3", "--partitions=3", "--idle=0"], {})
         self.expect_exit(0, "| 3 | logd |")
 
+    def test_launch_with_a_witness_survives_a_broker(self):
+        launch = [args.bench, "launch", self.logd, "--witness", f"--data-dir={self.data}", f"--out={self.out}"]
+        self.spawn([*launch, "--", "failover", "--replicas=2", "--partitions=2", "--fault=kill", "--rounds=1", "--seconds=1"], {})
+        self.expect_exit(0, "| kill | logd |")
+        self.assertRegex(self.log.read_text(), r"(?m)\| 0 \|$", "records failed")
+
     def test_remote_cluster_with_tls_and_a_login(self):
         pki, users, config = self.home / "pki", self.home / "users", self.home / "client.properties"
         for words in ["init", pki], ["issue", pki, "--broker", HOST]:
