@@ -43,6 +43,7 @@ const WATCHED_WITHIN: Duration = Duration::from_secs(10);
 
 /// For a status that is only a part of another command's output. Longer than a broker waits for its peers.
 pub const OPTIONAL_STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+pub const STATUS_UNKNOWN: &str = "the status is unknown, because a broker did not respond in time";
 
 /// Whom to ask.
 #[derive(Clone, Debug, Default, Args)]

@@ -5,10 +5,11 @@ use logd_proto::rpc::backup as api;
 use serde::Serialize;
 
 use super::partition::{RemotePartition, lag};
-use super::total;
+use super::{fetch_status, total};
+use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, Refused, STATUS_UNKNOWN};
 
 /// Sizes and lag cover the uploaded partitions whose leaders responded.
-#[derive(Clone, Debug, Eq, Serialize)]
+#[derive(Clone, Debug, Default, Eq, Serialize)]
 pub struct RemoteHealth {
     local_bytes: u64,
     remote_bytes: u64,
@@ -46,6 +47,23 @@ impl From<api::StatusResponse> for RemoteHealth {
 }
 
 impl RemoteHealth {
+    /// `None` if the broker has no bucket, is older or denies the request.
+    pub async fn fetch(operator: &mut Operator) -> Option<Self> {
+        Self::from_request(fetch_status(operator, None)).await
+    }
+
+    async fn from_request(
+        request: impl Future<Output = Result<api::StatusResponse, Refused>>,
+    ) -> Option<Self> {
+        match tokio::time::timeout(OPTIONAL_STATUS_TIMEOUT, request).await {
+            Ok(response) => response.ok().map(Self::from),
+            Err(_) => Some(Self {
+                warnings: vec![STATUS_UNKNOWN.into()],
+                ..Self::default()
+            }),
+        }
+    }
+
     pub fn cells(&self) -> [String; 3] {
         let (local, remote) = (HumanBytes(self.local_bytes), HumanBytes(self.remote_bytes));
         let lag = lag(self.lag_bytes, self.lag_ms);
@@ -59,5 +77,16 @@ impl RemoteHealth {
             ),
         };
         ["remote".to_owned(), state.to_owned(), detail]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_status_request_that_times_out_is_a_warning() {
+        let health = RemoteHealth::from_request(std::future::pending()).await;
+        assert_eq!(health.unwrap().cells()[1], "warn");
     }
 }

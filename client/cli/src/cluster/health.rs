@@ -13,7 +13,7 @@ use logctl_common::output::{Shown, Table, count, joined};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
-use crate::backup::{self, health::RemoteHealth};
+use crate::backup::health::RemoteHealth;
 use crate::disk_alarms::{self, DiskAlarms};
 use crate::failover::{self, FailoverReplica};
 use crate::mirror::health::MirrorHealth;
@@ -305,9 +305,7 @@ async fn look(context: &Context, operator: &mut Operator) -> Result<Health, Fail
         health.failovers = failover::list(operator, None).await;
     }
     health.disk_alarms = disk_alarms::fetch(context, operator, &health.slow_disks).await;
-    health.remote = backup::optional_status(operator, None)
-        .await
-        .map(RemoteHealth::from);
+    health.remote = RemoteHealth::fetch(operator).await;
     health.mirrors = MirrorHealth::fetch(operator).await;
     Ok(health)
 }

@@ -17,7 +17,7 @@ use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table};
 use serde::Serialize;
 
-use crate::backup::{self, health::RemoteHealth};
+use crate::backup::health::RemoteHealth;
 use crate::mirror::health::MirrorHealth;
 use crate::operator::{Operator, Rpc};
 
@@ -56,8 +56,7 @@ impl Shown for Diagnosis {
 
 /// The first problem of the backup, and that of the mirrors.
 async fn copy_warnings(operator: &mut Operator) -> Vec<Finding> {
-    let remote = backup::optional_status(operator, None).await;
-    let remote = remote.map(|status| RemoteHealth::from(status).warnings);
+    let remote = RemoteHealth::fetch(operator).await.map(|r| r.warnings);
     let mirrors = MirrorHealth::fetch(operator).await.map(|m| m.warnings);
     let all = [("remote", "backup", remote), ("mirrors", "mirror", mirrors)];
     let findings = all.into_iter().filter_map(|(check, command, warnings)| {

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::model;
 use super::request::fetch_status;
-use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator};
+use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, STATUS_UNKNOWN};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MirrorHealth {
@@ -15,10 +15,15 @@ pub struct MirrorHealth {
 }
 
 impl MirrorHealth {
-    /// `None` if there is no link, or if the broker is older, denies the request or does not respond.
+    /// `None` if there is no link, or if the broker is older or denies the request.
     pub async fn fetch(operator: &mut Operator) -> Option<Self> {
         let links = tokio::time::timeout(OPTIONAL_STATUS_TIMEOUT, fetch_status(operator, None));
-        let links = links.await.ok()?.ok().filter(|links| !links.is_empty())?;
+        let Ok(links) = links.await else {
+            return Some(Self {
+                warnings: vec![STATUS_UNKNOWN.into()],
+            });
+        };
+        let links = links.ok().filter(|links| !links.is_empty())?;
         let mut warnings = Vec::new();
         for link in &links {
             let mut reported = BTreeSet::new();
