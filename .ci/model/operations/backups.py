@@ -19,9 +19,14 @@ def can_back_up(system: System) -> bool:
     return has_bucket(system) and not system.model.open_transactions
 
 
+def restore_awaits_broker(system: System) -> bool:
+    """A restore ends only when all replicas have the records, and `backup verify` fails until then."""
+    return bool(system.cluster.stopped) and "waiting for broker" in system.cluster.try_logctl("backup", "status", "-o", "json").stdout
+
+
 @operation("backups", 4, command=("now", "now", "verify"))
 def backup(system: System, command: str) -> None:
-    require(can_back_up(system))
+    require(can_back_up(system) and not (command == "verify" and restore_awaits_broker(system)))
     system.cluster.logctl("backup", "now")
     if command == "verify":
         system.cluster.eventually(lambda: system.cluster.logctl("backup", "verify"))
@@ -49,6 +54,7 @@ def corrupt_object(system: System, pick: int) -> None:
     """The brokers still have the records, so `backup verify` must have them uploaded again."""
     cluster = system.cluster
     require(can_back_up(system) and cluster.is_upgraded and not any(topic.tiered for topic in system.model.topics.values()))
+    require(not restore_awaits_broker(system))
     backup(system, "now")
     if path := choose(cluster.bucket, "*/*/*/data/*", pick):
         damaged = bytearray(path.read_bytes())
