@@ -197,36 +197,36 @@ fn brokers_and_partitions_are_shown(cluster: &Cluster) {
 
 fn leaders_and_replicas_change(cluster: &Cluster) {
     let describe = ["partition", "describe", "orders/0"];
-    let (begun, mut is_retry) = (Instant::now(), false);
-    let (before, heir, done) = loop {
+    let begun = Instant::now();
+    // A slow target is refused, and the preferred leader can take the partition back between any two commands.
+    let before = loop {
         let before = until(cluster, &describe, |p| p["leader"].is_i64());
         let mut voters = ids(&before["voters"]).into_iter();
         let heir = voters
             .find(|voter| before["leader"] != *voter)
             .expect("another");
         let to = heir.to_string();
-        let done = cluster.run(&["partition", "transfer-leader", "orders/0", "--to", &to]);
-        // A slow target is refused, and an election that is reported as late can still succeed.
-        is_retry =
-            done.err.contains("may be temporary") || (is_retry && done.out.contains("unchanged"));
-        if !is_retry {
-            break (before, heir, done);
+        let transfer = ["partition", "transfer-leader", "orders/0", "--to", &to];
+        let done = cluster.run(&transfer);
+        if !done.err.contains("may be temporary") && !done.out.contains("unchanged") {
+            assert_eq!(
+                done.code(0).out,
+                "TOPIC   PARTITION  STATUS\norders          0  transferred\n"
+            );
+            let after = until(cluster, &describe, |p| {
+                p["leader"].is_i64() && p["epoch"].as_i64() > before["epoch"].as_i64()
+            });
+            let again = as_json(cluster, &transfer);
+            if after["leader"] == heir
+                && again.code == Some(0)
+                && again.json()["status"] == "unchanged"
+            {
+                break before;
+            }
         }
-        assert!(
-            begun.elapsed() < PATIENCE,
-            "no transfer succeeds: {done:#?}"
-        );
+        assert!(begun.elapsed() < PATIENCE, "no transfer lasts: {done:#?}");
     };
-    let (voters, to) = (ids(&before["voters"]), heir.to_string());
-    let transfer = ["partition", "transfer-leader", "orders/0", "--to", &to];
-    done.code(0);
-    assert_eq!(
-        done.out,
-        "TOPIC   PARTITION  STATUS\norders          0  transferred\n"
-    );
-    until(cluster, &describe, |p| p["leader"] == heir);
-    let again = as_json(cluster, &transfer).code(0).json();
-    assert_eq!(again["status"], "unchanged");
+    let voters = ids(&before["voters"]);
 
     let stays: Vec<i64> = voters.into_iter().take(2).collect();
     let comes = (1..=4).find(|node| !ids(&before["target"]).contains(node));
