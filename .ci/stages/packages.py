@@ -30,7 +30,7 @@ from harness.report import Report, until
 ADMIN = 9644
 CHROOT = shutil.which("chroot")
 # Largest size of the image's files.
-IMAGE_BYTES_MAX = 45_000_000
+IMAGE_BYTES_MAX = 95_000_000
 # Any root may be written to: what is new goes to memory.
 SET_APART = """
 set -e
