@@ -287,13 +287,17 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
                 .set_deferred(segment.id, segment.is_removal_deferred());
         }
         Job::Trash(log) => {
-            let before = {
+            let (segments, before) = {
                 let state = log.state.lock();
-                state.all_segments().for_each(|s| s.file.drop_files_later());
-                state.deleted.unwrap_or(0)
+                let segments: Vec<_> = state.all_segments().map(|s| s.file.clone()).collect();
+                segments.iter().for_each(|s| s.drop_files_later());
+                (segments, state.deleted.unwrap_or(0))
             };
             engine.dirty.forget_dropped();
-            match trash::take(engine, log.key, before) {
+            let moved = trash::take(engine, log.key, before);
+            // After the move, so that no reader opens them again.
+            segments.iter().for_each(|s| s.close_dropped());
+            match moved {
                 Ok(()) => {
                     // The checkpoint that forgets the deletion must first sync the folder.
                     engine.dirty.add_dir(log.key);

@@ -253,8 +253,7 @@ impl Disk {
             self.0.leaving().insert(key, op);
             (log, op)
         };
-        // The log and its owner hold each other, and as long as they do, the files keep their
-        // space.
+        // The log and its owner refer to each other.
         *log.source.lock() = None;
         self.0.wait_durable(op)
     }

@@ -556,8 +556,13 @@ impl SegmentFile {
         pins.count > 0 && pins.is_removal_deferred
     }
 
-    pub fn remove(&self) -> io::Result<()> {
+    /// Closes a dropped segment's files and maps, which would keep its disk space while anything refers to the segment.
+    pub fn close_dropped(&self) {
         *self.handles.lock() = Handles::default();
+    }
+
+    pub fn remove(&self) -> io::Result<()> {
+        self.close_dropped();
         let mut pins = self.pins.lock();
         if pins.count > 0 {
             pins.is_removal_deferred = true;

@@ -182,6 +182,37 @@ fn open_below(dir: &Path) -> usize {
         .count()
 }
 
+/// A background task can hold a log for hours, and an open or mapped file keeps its blocks.
+#[test]
+fn a_deleted_log_releases_its_files_while_a_handle_remains() {
+    let dir = tempfile::tempdir().unwrap();
+    let descriptors_and_maps = || {
+        let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+        let folders = ["logs", "trash"].map(|name| dir.path().join(name));
+        let mapped = |folder: &Path| maps.matches(folder.to_str().unwrap()).count();
+        let descriptors: usize = folders.iter().map(|folder| open_below(folder)).sum();
+        (descriptors, mapped(&folders[0]) + mapped(&folders[1]))
+    };
+    let disk = Disk::open(Arc::new(RealFs), dir.path(), disk_options(), &|_| {}).unwrap();
+    let unused = descriptors_and_maps();
+    let log = disk.open_log(key(0), log_options()).unwrap();
+    log.set_floor(0);
+    for _ in 0..40 {
+        append_one(&log, 1, 3_000);
+        while disk.pump() {}
+    }
+    read_from_start(&log).unwrap();
+    let used = descriptors_and_maps();
+    assert!(used.0 > unused.0 && used.1 > unused.1, "{used:?}");
+
+    disk.delete_log(key(0)).unwrap();
+    while disk.pump() {}
+    assert_eq!(descriptors_and_maps(), unused);
+    let late = read_from_start(&log);
+    assert!(matches!(late, Err(ReadError::Moved { .. })), "{late:?}");
+    assert_eq!(log.fenced(), None);
+}
+
 /// Found by a test on a loaded machine: segments that waited for the checkpoint's sync held every descriptor,
 /// and the checkpoint waited for copies that found none.
 #[test]

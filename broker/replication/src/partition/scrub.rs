@@ -22,7 +22,12 @@ const REST: Duration = Duration::from_secs(60);
 pub async fn keep(registry: Arc<Registry>, mut bytes_per_second: watch::Receiver<u64>) {
     loop {
         pause(0, &mut bytes_per_second).await;
-        for partition in registry.all() {
+        // A round can take days, and must not keep deleted partitions in memory.
+        let round: Vec<_> = registry.all().iter().map(Arc::downgrade).collect();
+        for partition in round {
+            let Some(partition) = partition.upgrade() else {
+                continue;
+            };
             scrub(&partition, &mut bytes_per_second).await;
         }
         tokio::time::sleep(REST).await;

@@ -336,7 +336,7 @@ impl LogCleaner {
         match self.compact_range(dirt, settings, now_ms, wanted).await {
             Err(RunError::Rewrite(RewriteError::Changed)) => Err(RunError::Stopped),
             Err(RunError::Read(ReadError::Moved { .. }) | RunError::Markers(_))
-                if self.replica.log.bounds().start_offset > start =>
+                if self.replica.log.bounds().start_offset > start || !wanted() =>
             {
                 Err(RunError::Stopped)
             }
