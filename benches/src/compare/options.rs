@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 #[derive(clap::Args)]
 pub struct Options {
     /// YAML files or built-in workloads: sync-producers, partitions-100, partitions-1000, replicated-100,
-    /// replicated-1000 (these five together: small-batches), default-batches-60s, load-sweep (these two:
-    /// headline), single-record, large-batches, default-batches, medium-batches, replica-memory, beside-bulk,
+    /// replicated-1000 (these five together: small-batches), default-batches-60s, default-sweep (these two:
+    /// headline), load-sweep, single-record, large-batches, default-batches, medium-batches, replica-memory, beside-bulk,
     /// beside-cold-consumer, partitions-10000, queue-4-on-1, queue-4-on-12,
     /// queue-100-on-1, queue-100-on-12, queue-latency (these five together: queues), or all
     #[arg(value_name = "WORKLOAD", default_values = ["small-batches", "load-sweep"])]

@@ -32,8 +32,9 @@ const QUEUES: &[(&str, &str)] = embed![
     "queue-100-on-12",
     "queue-latency"
 ];
-const HEADLINE: &[(&str, &str)] = embed!["default-batches-60s", "load-sweep"];
+const HEADLINE: &[(&str, &str)] = embed!["default-batches-60s", "default-sweep"];
 const OTHERS: &[(&str, &str)] = embed![
+    "load-sweep",
     "single-record",
     "medium-batches",
     "replica-memory",

@@ -368,7 +368,7 @@ mod tests {
 
     #[test]
     fn built_in_workloads_are_valid() {
-        assert_eq!(super::super::load("all").unwrap().len(), 20);
+        assert_eq!(super::super::load("all").unwrap().len(), 21);
     }
 
     #[test]
