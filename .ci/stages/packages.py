@@ -184,6 +184,11 @@ def check_image(packages: pathlib.Path, scratch: pathlib.Path, static: bool) -> 
         assert sum(files.values()) <= IMAGE_BYTES_MAX, f"the image is too large: {files}"
     # What an engine puts there.
     (root / "etc/hosts").write_text("127.0.0.1 localhost kafka-1\n")
+    # Static programs read these devices, because they cannot look up getrandom(3) at run time.
+    (root / "dev").mkdir()
+    for device in ("dev/random", "dev/urandom"):
+        (root / device).touch()
+        run("mount", "--bind", f"/{device}", root / device)
     # Programs of a quick gate are not static, and bring what they load.
     for library in libraries(root / "usr/local/bin/logd"):
         (root / library[1:]).parent.mkdir(parents=True, exist_ok=True)
