@@ -558,11 +558,19 @@ impl SegmentFile {
 
     /// Closes a dropped segment's files and maps, which would keep its disk space while anything refers to the segment.
     pub fn close_dropped(&self) {
-        *self.handles.lock() = Handles::default();
+        // The last close frees the blocks, which is too slow to do under the lock.
+        let handles = std::mem::take(&mut *self.handles.lock());
+        drop(handles);
     }
 
     pub fn remove(&self) -> io::Result<()> {
+        let unlinked = self.unlink_unless_pinned();
+        // After the unlink, so that no reader opens them again.
         self.close_dropped();
+        unlinked
+    }
+
+    fn unlink_unless_pinned(&self) -> io::Result<()> {
         let mut pins = self.pins.lock();
         if pins.count > 0 {
             pins.is_removal_deferred = true;

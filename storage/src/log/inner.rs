@@ -72,7 +72,8 @@ impl LogInner {
     /// Closes the log to its readers and writers after damage was seen.
     pub fn fence(&self, damage: &Damage) {
         let mut state = self.state.lock();
-        if state.fenced.is_none() {
+        // A deleted log has dropped its uncopied entries, which looks like damage to a late reader.
+        if state.fenced.is_none() && state.deleted.is_none() {
             tracing::error!(log = %self.key, %damage, "a log is fenced");
             state.fenced = Some(damage.clone());
             state.unsaved = true;
