@@ -140,11 +140,14 @@ impl StateLog for ReplicatedLog {
             let read = read.map_err(|error| ReadError::Storage(error.to_string()))?;
             let batches: Result<Vec<_>, _> = read.collect();
             let batches = batches.map_err(|error| ReadError::Storage(error.to_string()))?;
+            let is_compacted = || {
+                let is_gap = self.partition.reader().is_gap(from..end);
+                is_gap.map_err(|error| ReadError::Storage(error.to_string()))
+            };
             let next_offset = match batches.last() {
                 Some((header, _)) => header.next_offset(),
-                None if self.partition.reader().has_batch_in(from..end) => from,
-                // Compaction has removed the rest.
-                None => end,
+                None if from >= end || is_compacted()? => end,
+                None => from,
             };
             Ok(LogChunk {
                 batches,

@@ -336,7 +336,7 @@ async fn a_replica_that_is_sent_compacted_files_forgets_deleted_keys() {
     let begun = std::time::Instant::now();
     let clock = Arc::new(move || begun.elapsed().as_millis() as i64);
     tokio::spawn(keep_compacted(registry, settings.subscribe(), clock));
-    while trio.leader.reader().has_batch_in(0..tombstone + 1) {
+    while !trio.leader.reader().is_gap(0..tombstone + 1).unwrap() {
         assert!(begun.elapsed() < TIMEOUT, "the tombstone is not removed");
         append("kept", Some(&vec![0; 600_000])).await;
         sleep(Duration::from_millis(20)).await;

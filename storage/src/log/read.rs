@@ -633,20 +633,45 @@ impl Log {
         found.ok().flatten()
     }
 
-    /// The first entry that ends behind `from_offset` and has a record of `timestamp` or later.
+    /// As [`Log::try_row_at_time`], but also `None` if the index cannot be read.
     pub fn row_at_time(&self, timestamp: i64, from_offset: i64) -> Option<Row> {
+        self.try_row_at_time(timestamp, from_offset).ok().flatten()
+    }
+
+    /// The first entry that ends behind `from_offset` and has a record of `timestamp` or later.
+    ///
+    /// # Errors
+    /// If a segment's index is damaged or cannot be read.
+    pub fn try_row_at_time(
+        &self,
+        timestamp: i64,
+        from_offset: i64,
+    ) -> Result<Option<Row>, ReadError> {
         let may = |s: &Segment| s.max_timestamp >= timestamp;
-        let found = self.0.read_steadily(|| {
+        self.0.read_steadily(|| {
             self.0.scan(from_offset, i64::MAX, may, |row, _| {
                 row.max_timestamp >= timestamp
             })
-        });
-        found.ok().flatten()
+        })
+    }
+
+    /// As [`Log::try_row_max_time`], but also `None` if the index cannot be read.
+    pub fn row_max_time(&self, from_offset: i64, limit_offset: i64) -> Option<Row> {
+        self.try_row_max_time(from_offset, limit_offset)
+            .ok()
+            .flatten()
     }
 
     /// Of the entries between two offsets, the first one with the largest timestamp.
-    pub fn row_max_time(&self, from_offset: i64, limit_offset: i64) -> Option<Row> {
-        let best = self.0.read_steadily(|| {
+    ///
+    /// # Errors
+    /// If a segment's index is damaged or cannot be read.
+    pub fn try_row_max_time(
+        &self,
+        from_offset: i64,
+        limit_offset: i64,
+    ) -> Result<Option<Row>, ReadError> {
+        self.0.read_steadily(|| {
             let mut best: Option<Row> = None;
             let newest = |row: &Row, _| {
                 if best.is_none_or(|b| row.max_timestamp > b.max_timestamp) {
@@ -656,8 +681,7 @@ impl Log {
             };
             self.0.scan(from_offset, limit_offset, |_| true, newest)?;
             Ok(best)
-        });
-        best.ok().flatten()
+        })
     }
 
     /// The index rows of the first `most` data entries that end after `from_offset` and begin before `limit_offset`.

@@ -69,3 +69,17 @@ async fn damage_fails_a_read_and_fences_the_log() {
         }
     }
 }
+
+/// Clients seek to the end when no record is late enough.
+#[tokio::test]
+async fn an_unreadable_index_fails_a_lookup_by_time() {
+    for query in [TimeQuery::At(0), TimeQuery::MaxTimestamp] {
+        let (_dir, partition, segment) = with_segment().await;
+        let index = segment.with_extension("idx");
+        let file = std::fs::File::options().write(true).open(index).unwrap();
+        let garbage = vec![0xff; file.metadata().unwrap().len() as usize];
+        file.write_all_at(&garbage, 0).unwrap();
+        let found = partition.reader().offset_for_time(query).await;
+        assert!(found.is_err(), "{query:?}: {found:?}");
+    }
+}

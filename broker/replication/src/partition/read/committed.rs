@@ -230,12 +230,7 @@ impl LogReader {
                 markers.extend(parts.iter().filter_map(TransactionalBatch::end));
                 if next > range.start {
                     range.start = next;
-                } else if self
-                    .replica
-                    .log
-                    .row_at_offset(range.start)
-                    .is_none_or(|row| row.base_offset >= range.end)
-                {
+                } else if self.is_gap(range.clone())? {
                     // Compaction has removed the rest.
                     break;
                 } else if reads > rows.len() + READ_RETRIES_MAX {

@@ -92,10 +92,10 @@ impl LogReader {
         loop {
             let log = self.replica.log.clone();
             let scan = CONSUMER_READS.run(move || match query {
-                TimeQuery::At(ms) => log.row_at_time(ms, from),
-                TimeQuery::MaxTimestamp => log.row_max_time(from, offsets.high_watermark),
+                TimeQuery::At(ms) => log.try_row_at_time(ms, from),
+                TimeQuery::MaxTimestamp => log.try_row_max_time(from, offsets.high_watermark),
             });
-            let row = scan.await.map_err(|_| ReadError::Interrupted)?;
+            let row = scan.await.map_err(|_| ReadError::Interrupted)??;
             let Some(row) = row.filter(|r| r.base_offset < offsets.high_watermark) else {
                 return Ok(None);
             };

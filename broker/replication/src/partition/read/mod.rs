@@ -223,13 +223,7 @@ impl LogReader {
         log.entry_row(index + 1).map(|next| next.base_offset)
     }
 
-    /// Whether any batch is stored in a range of offsets. Compaction leaves ranges without one.
-    pub fn has_batch_in(&self, offsets: Range<i64>) -> bool {
-        let next = self.replica.log.row_at_offset(offsets.start);
-        next.is_some_and(|row| row.base_offset < offsets.end)
-    }
-
-    /// The opposite of [`Self::has_batch_in`], for callers that must not take a failed read for a gap.
+    /// Whether no batch is stored in a range of offsets. Compaction leaves such ranges.
     ///
     /// # Errors
     /// If a segment's index is damaged or unreadable.
