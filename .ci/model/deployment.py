@@ -89,7 +89,10 @@ class Deployment(Cluster):
         return not (self.witnesses and len(self.running) == 1)
 
     def can_use(self, internal_topic: str) -> bool:
-        return self.can_create_partitions or internal_topic in self.running[0].metadata(None)["topics"]
+        return self.can_create_partitions or internal_topic in self.topic_names()
+
+    def topic_names(self) -> set[str]:
+        return set(self.running[0].metadata(None)["topics"])
 
     def node(self, number: int) -> Logd:
         return list(self.builds)[number % len(self.builds)]

@@ -256,6 +256,7 @@ class Model:
     settings: dict[str, str] = field(default_factory=dict)  # the cluster's dynamic ones
     link: Link | None = None
     metadata_is_backed_up: bool = False
+    backed_up_topics: set[str] = field(default_factory=set)  # including internal ones
 
     def logs(self) -> Iterator[Log]:
         return (log for topic in self.topics.values() for log in topic.logs)

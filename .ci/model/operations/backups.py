@@ -27,6 +27,7 @@ def restore_awaits_broker(system: System) -> bool:
 @operation("backups", 4, command=("now", "now", "verify"))
 def backup(system: System, command: str) -> None:
     require(can_back_up(system) and not (command == "verify" and restore_awaits_broker(system)))
+    system.model.backed_up_topics = system.cluster.topic_names()
     system.cluster.logctl("backup", "now")
     if command == "verify":
         system.cluster.eventually(lambda: system.cluster.logctl("backup", "verify"))
@@ -104,7 +105,8 @@ def wipe_and_restore(system: System, backs_up: bool, trouble: str, pick: int) ->
     """Every disk is lost. As the manual allows, the restore's source is deleted once `backup verify` passes."""
     cluster, model = system.cluster, system.model
     require(has_bucket(system) and model.topics and cluster.is_upgraded and not model.link and LEVEL_HOLD not in model.settings)
-    if backs_up or not model.metadata_is_backed_up:
+    # Clients create internal topics too, and a restore refuses a topic without its first upload.
+    if backs_up or not model.metadata_is_backed_up or cluster.topic_names() != model.backed_up_topics:
         backup(system, "now")
     cluster.kill()
     system.clients = Clients(cluster, system.setup.codec)
