@@ -63,10 +63,13 @@ function serveMode(bootstrap) {
       const acks = [];
       // kafkajs forgets a partition whose leader moves, between two tries, to a broker that has answered already
       // (sendMessages.js, 2.2: brokersWithoutResponse). What is not in the answer was not acknowledged.
+      // When one broker fails, it also repeats the requests in flight to the others, with new sequence numbers. So it is
+      // idempotent only if a send has one partition.
       const sent = async rest => {
         const next = new Map();
         while (rest.length) {
-          const answer = await producer.send({ topic, compression: CODECS[codec], messages: rest });
+          const batch = idempotent ? rest.filter(m => m.partition === rest[0].partition) : rest;
+          const answer = await producer.send({ topic, compression: CODECS[codec], messages: batch });
           for (const a of answer) next.set(a.partition, Number(a.baseOffset));
           rest = rest.filter(m => m.partition !== undefined && !next.has(m.partition));
         }
