@@ -45,7 +45,7 @@ MERGE = (
     Stage("scale", 50, after=("build", "test-build"), target="debug"),
     compiles("released-api", 120, after=("test-build",)),
     Stage("upgrade", 120),
-    Stage("clients", 150),
+    Stage("clients", 170),
     Stage("migration", 100),
     Stage("cluster", 100),
     Stage("tree-histories", 100),

@@ -14,10 +14,10 @@ from harness import broker as brokers
 from harness.background import Background
 from harness.agents import CODECS, DELETES_GROUPS, NAMES, SENDS_NULL_HEADER, STATIC, STRATEGIES, Kcat, Refused, Tools, b64, once_loaded, refused, settled
 from harness.compacted import SETTINGS, CompactedTopics
+from harness.idempotence import PARTITIONS, assert_each_once, numbered_records
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
 
-PARTITIONS = 3
 GROUP_PARTITIONS = 8
 GROUPS_AT_ONCE = 5  # each starts up to three processes, whose sessions expire if they get no CPU
 SIZES = [1, 10, 100, 100, 1_000, 1_000, 20_000]
@@ -272,8 +272,7 @@ class Matrix:
         topics = {name: f"idempotent.{name}" for name in NAMES}
         for topic in topics.values():
             self.create(topic)
-        records = {name: [{"p": None if name == "kcat" else i % PARTITIONS, "k": b64(b"%d" % (i % 50)), "v": b64(b"%s %06d" % (name.encode(), i))}
-                          for i in range(count)] for name in NAMES}
+        records = {name: numbered_records(name, count) for name in NAMES}
         outcome = {}
 
         def work(name):
@@ -295,19 +294,7 @@ class Matrix:
             with self.test(f"idempotent/{name}, broker killed twice"):
                 if isinstance(outcome[name], Exception):
                     raise outcome[name]
-                self.each_once(topics[name], [r["v"] for r in records[name]], name)
-
-    def each_once(self, topic, values, name):
-        got = self.clients["java"].read({topic: {str(p): end for p, end in enumerate(self.ends(topic, PARTITIONS))}})
-        counts = collections.Counter(r["v"] for r in got)
-        missing = [v for v in values if v not in counts]
-        twice = [v for v, n in counts.items() if n > 1]
-        assert not missing, f"{len(missing)} of {len(values)} acknowledged records are missing"
-        assert not twice, f"{len(twice)} of {len(values)} records are there more than once"
-        position = {v: i for i, v in enumerate(values)}
-        for p in range(PARTITIONS):
-            order = [position[r["v"]] for r in got if r["p"] == p]
-            assert order == sorted(order), f"partition {p} is out of order"
+                assert_each_once(self.broker.port, self.clients["java"], topics[name], records[name], outcome[name])
 
     # --- groups ------------------------------------------------------------------------------------------------
 
