@@ -314,6 +314,25 @@ async fn a_new_leader_asks_for_a_retry_when_a_batch_overtakes_one_that_the_previ
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_new_leader_of_an_empty_partition_waits_for_a_producers_first_batch() {
+    let trio = Trio::open().await;
+    until("the follower has caught up", || {
+        trio.leader.raft().members().lag(2) == 0
+    })
+    .await;
+    let leader = trio.transfer_to_second().await;
+    let retry = AppendError::RetryInOrder {
+        producer_id: 9,
+        missing: 0,
+    };
+    assert_eq!(produce(leader, numbered(9, 1)).await, Err(retry));
+    for first in [0, 1] {
+        let appended = produce(leader, numbered(9, first)).await.unwrap();
+        assert_eq!(appended.base_offset, i64::from(first));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_follower_without_headroom_catches_up_only_when_it_has_some() {
     let trio = Trio::open().await;
     trio.wires.without_headroom.write().insert(3);

@@ -90,6 +90,11 @@ impl InFlightBatches {
         batches.back().map(|batch| batch.sequence)
     }
 
+    /// Whether the producer is known to have had a batch proposed in this term. A sweep forgets idle producers.
+    pub fn has_proposed(&self, producer_id: i64) -> bool {
+        self.by_id.contains_key(&producer_id)
+    }
+
     /// The epoch of a producer whose last in-flight batch is transactional.
     pub fn transaction_epoch(&self, producer_id: i64) -> Option<i16> {
         let last = self.by_id.get(&producer_id)?.back()?.sequence;

@@ -74,8 +74,8 @@ impl LeaderChangeGrace {
             SequenceMatch::UnknownProducer => 0,
             _ => return None,
         };
-        let has_grown = high_watermark > self.end_offset_at_open;
-        (has_grown && self.covers(batch.producer_id, missing, now)).then_some(missing)
+        let is_new_or_active = high_watermark == 0 || high_watermark > self.end_offset_at_open;
+        (is_new_or_active && self.covers(batch.producer_id, missing, now)).then_some(missing)
     }
 
     fn covers(&mut self, producer_id: i64, missing: i32, now: Instant) -> bool {
@@ -160,6 +160,16 @@ mod tests {
             after(&[2, 1], now).missing(GAP, &batch(7, 2), 11, now),
             None
         );
+    }
+
+    #[test]
+    fn the_first_producer_of_an_empty_partition_has_its_grace() {
+        let (now, unknown) = (Instant::now(), SequenceMatch::UnknownProducer);
+        let mut grace = after(&[2, 1], now);
+        for (half, missing) in [(0, Some(0)), (1, Some(0)), (2, None)] {
+            let now = now + GRACE * half / 2;
+            assert_eq!(grace.missing(unknown, &batch(7, 5), 0, now), missing);
+        }
     }
 
     #[test]

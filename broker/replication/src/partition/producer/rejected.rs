@@ -15,7 +15,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Producers retry in order. One that repeats a batch for this long, and no earlier one, has no earlier one left.
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Further producers are told of the gap at once.
+/// Further producers are told of the gap at once. Unknown ones retry until there is room.
 const PRODUCERS_MAX: usize = 1_024;
 
 #[derive(Debug, Default)]
@@ -75,6 +75,14 @@ impl RejectedBatches {
             producer.batches.pop_front();
         }
         producer.batches.push_back((batch.first, now));
+    }
+
+    pub fn contains(&self, batch: &BatchSequence, now: Instant) -> bool {
+        let matches =
+            |&(first, at): &(i32, Instant)| first == batch.first && at + RETRY_TIMEOUT > now;
+        self.by_id
+            .get(&batch.producer_id)
+            .is_some_and(|p| p.epoch == batch.epoch && p.batches.iter().any(matches))
     }
 
     /// Forgets a batch that is proposed or committed.

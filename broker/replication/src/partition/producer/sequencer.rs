@@ -147,8 +147,10 @@ impl ProducerSequencer {
         }
         let missing = self
             .leader_change
-            .missing(found, batch, committed.high_watermark, now);
-        if let Some(missing) = missing.or_else(|| self.rejected.missing(found, batch, now)) {
+            .missing(found, batch, committed.high_watermark, now)
+            .or_else(|| self.rejected.missing(found, batch, now))
+            .or_else(|| self.may_skip_first_batch(found, request, now).then_some(0));
+        if let Some(missing) = missing {
             return SequenceCheck::Reject(AppendError::RetryInOrder {
                 producer_id,
                 missing,
@@ -179,6 +181,23 @@ impl ProducerSequencer {
                 })
             }
         }
+    }
+
+    /// Whether a producer that begins midway may have sent its first batch to another broker, or before the topic existed here.
+    /// librdkafka would take this batch's success as an acknowledgement of that one. Producers retry in order, so a batch that
+    /// returns after a rejection is their earliest.
+    fn may_skip_first_batch(
+        &self,
+        found: SequenceMatch,
+        request: &SequenceRequest,
+        now: Instant,
+    ) -> bool {
+        let batch = &request.sequence;
+        found == SequenceMatch::UnknownProducer
+            && !self.in_flight.has_proposed(batch.producer_id)
+            && !self.rejected.contains(batch, now)
+            // `check_transaction` rejects such a batch for good.
+            && !request.verification.is_some_and(|v| v.bumps_epoch)
     }
 
     /// Checks a batch whose sequence is correct against its producer's transaction.

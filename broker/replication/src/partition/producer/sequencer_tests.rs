@@ -133,6 +133,43 @@ fn a_full_partition_refuses_new_producers_then_growth_until_others_expire() {
     assert_eq!(leader.send(8, 0), SequenceCheck::Append);
 }
 
+fn is_retriable(check: &SequenceCheck) -> bool {
+    matches!(check, SequenceCheck::Reject(error) if error.is_retriable())
+}
+
+/// librdkafka would report batch 0, which went to another broker, as delivered when batch 1 succeeds.
+#[test]
+fn a_new_producers_batches_wait_for_a_first_one_that_this_leader_never_saw() {
+    let mut leader = TestLeader::new();
+    for first in [1, 2] {
+        assert!(is_retriable(&leader.send(9, first)));
+    }
+    // A rejection that has timed out does not make a batch a retry.
+    leader.now += std::time::Duration::from_secs(60);
+    assert!(is_retriable(&leader.send(9, 1)));
+    for first in [0, 1, 2] {
+        assert_eq!(leader.send(9, first), SequenceCheck::Append);
+    }
+}
+
+/// Their state expired under another leader, or the topic was deleted and created again.
+#[test]
+fn unknown_producers_continue_midway_when_they_retry() {
+    let mut leader = TestLeader::new();
+    let mut waiting = Vec::from_iter(0..1_500);
+    for &producer_id in &waiting {
+        for first in [5, 6] {
+            assert!(is_retriable(&leader.send(producer_id, first)));
+        }
+    }
+    // The leader remembers the rejections of 1,024 producers, so the others need a second retry.
+    for left in [476, 0] {
+        waiting.retain(|&id| [5, 6].map(|first| is_retriable(&leader.send(id, first)))[0]);
+        assert_eq!(waiting.len(), left);
+    }
+    assert_eq!(leader.proposed.len(), 3_000);
+}
+
 proptest! {
     /// The producer has up to five batches outstanding, and retries from the first uncommitted one at any time.
     #[test]
