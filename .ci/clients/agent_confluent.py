@@ -1,5 +1,6 @@
 """confluent-kafka (librdkafka) behind the agents' conversation."""
 
+import sys
 import time
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
@@ -182,11 +183,22 @@ def member_mode(bootstrap, group, topic, strategy):
         held.difference_update(p.partition for p in parts)
         emit({"e": "assigned", "parts": sorted(held)})
 
-    c.subscribe([topic], on_assign=assigned, on_revoke=dropped, on_lost=dropped)
+    def subscribe():
+        c.subscribe([topic], on_assign=assigned, on_revoke=dropped, on_lost=dropped)
+
+    subscribe()
     while not stop.is_set():
         m = c.poll(0.1)
-        if m is not None and not m.error():
+        if m is None:
+            continue
+        if not m.error():
             emit({"e": "rec", "p": m.partition(), "o": m.offset(), "k": b64(m.key()), "v": b64(m.value())})
+            continue
+        print(m.error(), file=sys.stderr, flush=True)
+        # librdkafka does not repeat an OffsetFetch after its coordinator has moved, and never starts fetching (librdkafka#5586).
+        if m.error().code() == KafkaError.NOT_COORDINATOR and "Failed to fetch committed offsets" in m.error().str():
+            c.unsubscribe()
+            subscribe()
     c.close()
     emit({"e": "closed"})
 
