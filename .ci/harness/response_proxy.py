@@ -19,7 +19,7 @@ def forward(source: socket.socket, target: socket.socket, change: Callable[[byte
             frame = stream.read(int.from_bytes(size))
             if len(frame) < int.from_bytes(size) or (changed := change(frame)) is None:
                 break
-            target.sendall(size + changed)
+            target.sendall(len(changed).to_bytes(4) + changed)
     for side in (source, target):
         with contextlib.suppress(OSError):
             side.shutdown(socket.SHUT_RDWR)
@@ -31,6 +31,7 @@ class ResponseProxy:
         self.listener = socket.create_server((HOST, free_port()))
         self.address = f"{HOST}:{self.listener.getsockname()[1]}"
         self.fault: Fault | None = None
+        self.change_request: Callable[[int, bytes], bytes] = lambda _, frame: frame
         threading.Thread(target=self.accept, daemon=True).start()
 
     def accept(self) -> None:
@@ -41,8 +42,8 @@ class ResponseProxy:
         api_keys: dict[bytes, int] = {}  # by correlation id
 
         def on_request(frame: bytes) -> bytes:
-            api_keys[frame[4:8]] = struct.unpack_from(">h", frame)[0]
-            return frame
+            api_key = api_keys[frame[4:8]] = struct.unpack_from(">h", frame)[0]
+            return self.change_request(api_key, frame)
 
         def on_response(frame: bytes) -> bytes | None:
             api_key, fault = api_keys.pop(frame[:4]), self.fault
