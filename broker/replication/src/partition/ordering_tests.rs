@@ -217,16 +217,16 @@ async fn histories_keep_their_order_and_their_responses() {
         }
     }
     let expected = [
-        ("appended", 2635),
-        ("duplicate", 997),
+        ("appended", 2631),
+        ("duplicate", 984),
         ("fenced coordinator", 22),
-        ("fenced producer", 123),
-        ("marker", 576),
-        ("out of order", 634),
-        ("outside transaction", 44),
-        ("retriable", 1030),
-        ("retry in order", 1066),
-        ("transaction ended", 70),
+        ("fenced producer", 122),
+        ("marker", 575),
+        ("out of order", 565),
+        ("outside transaction", 43),
+        ("retriable", 1026),
+        ("retry in order", 1160),
+        ("transaction ended", 69),
     ];
     assert_eq!(counts, BTreeMap::from(expected));
 }

@@ -266,6 +266,7 @@ async fn a_failover_aborts_the_transaction_that_a_promotion_waits_for() {
         ErrorCode::PolicyViolation.code()
     );
     local.complete(false).await;
+    local.sequence = 0; // clients leave no gap after a refused batch
 
     source.kill();
     let before = target.change(Action::Failover, &[]).await;
