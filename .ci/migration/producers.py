@@ -1,9 +1,11 @@
 """The producers of the application that is migrated. Each writes unique values until it is stopped."""
 
 import argparse
+import contextlib
 import itertools
 import json
-from collections.abc import Callable
+import threading
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, Producer
@@ -90,6 +92,18 @@ class TransactionalProducer(Writer):
 
     def __init__(self, cluster: ClusterClient, prefix: int) -> None:
         super().__init__(cluster.transactional_producer(PAYMENTS, "payer"), prefix)
+        self.hold: threading.Barrier | None = None
+
+    @contextlib.contextmanager
+    def held_open(self) -> Iterator[None]:
+        """Keeps a transaction open. Its records are stored, so the previous one has all its markers."""
+        hold = self.hold = threading.Barrier(2, timeout=DEADLINE)
+        hold.wait()
+        try:
+            yield
+        finally:
+            self.hold = None
+            hold.wait()
 
     def finish(self, operation: Callable[[float], None]) -> bool:
         """Whether it succeeded. Otherwise the transaction must be aborted."""
@@ -112,6 +126,9 @@ class TransactionalProducer(Writer):
             for partition, value in enumerate(values):
                 self.producer.produce(PAYMENTS, value, partition=partition)
             self.producer.flush(DEADLINE)
+            if hold := self.hold:
+                hold.wait()  # held
+                hold.wait()  # released
             if number % 3 and self.finish(self.producer.commit_transaction):
                 self.values += values
             else:

@@ -136,7 +136,9 @@ class Scenario:
 
     def kafka_and_the_controller_of_logd_are_killed(self):
         [kafka] = self.source.brokers
-        kafka.kill()
+        # A single Kafka 4.4 that is killed in PrepareCommit can restart without writing the markers, and so lose the transaction.
+        with self.transactional[0].held_open():
+            kafka.kill()
         self.target.wait_topic(ORDERS, "reports the outage", lambda status: all(each["error"] for each in status["partitions"]))
         kafka.start(wait=False)
         ports = {node: port for node, _, port, _ in self.target.logd.metadata([])["brokers"]}
