@@ -13,8 +13,10 @@ from pathlib import Path
 
 from harness.broker import Logd
 from harness.broker import get as get
+from harness.groups import Unavailable, all_committed
 from harness.ports import free_port
 from harness.process import clean_environment
+from harness.report import DEADLINE
 from harness.wire import Connection, batch, string
 
 HERE = Path(__file__).resolve().parent
@@ -305,15 +307,26 @@ def topics_of(admin):
     return {name: sorted(topic.partitions) for name, topic in sorted(all_of_them.items()) if not name.startswith("__")}
 
 
+def committed_offsets(ports: list[int], group: str) -> dict[tuple[str, int], tuple[int, str]]:
+    """Waits for a coordinator that moves or loads."""
+    deadline = time.monotonic() + DEADLINE
+    while True:
+        try:
+            return all_committed(ports, group)
+        except Unavailable:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.1)
+
+
 def group_found(admin, group):
-    from confluent_kafka import ConsumerGroupTopicPartitions
     from confluent_kafka.admin import ResourceType
 
-    asked = [ConsumerGroupTopicPartitions(group)]
-    offsets = admin.list_consumer_group_offsets(asked, request_timeout=30)[group].result().topic_partitions
+    offsets = committed_offsets([broker.port for broker in admin.list_topics(timeout=30).brokers.values()], group)
     told = admin.describe_consumer_groups([group], request_timeout=30)[group].result()
     return {
-        "offsets": {f"{o.topic}/{o.partition}": [o.offset, o.metadata or ""] for o in sorted(offsets, key=lambda o: (o.topic, o.partition))},
+        # confluent-kafka commits metadata with a terminating NUL, which the recordings omit.
+        "offsets": {f"{topic}/{index}": [offset, text.removesuffix("\0")] for (topic, index), (offset, text) in sorted(offsets.items())},
         "static_members": {m.group_instance_id: sorted(f"{a.topic}/{a.partition}" for a in m.assignment.topic_partitions)
                            for m in told.members if m.group_instance_id},
         "settings": {key: value for key, (source, value) in configs(admin, ResourceType.GROUP, group).items() if source == "group"},
