@@ -8,12 +8,13 @@ from confluent_kafka import Producer
 
 from harness import broker as brokers
 from harness.agents import Tools
+from harness.groups import OFFSET_FETCH
 from harness.ports import HOST
 from harness.report import DEADLINE, Report, until
 from harness.response_proxy import ResponseProxy
 from harness.wire import PRODUCE, Connection, batch, compact, values_in
 
-OFFSET_FETCH, NOT_COORDINATOR = 9, 16
+NOT_COORDINATOR = 16
 
 
 def create_topic(broker, topic, values):
