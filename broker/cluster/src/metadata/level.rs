@@ -17,6 +17,7 @@
 //! | 13 | tiered storage and backup: their settings and commands, and manifests in partitions |
 //! | 14 | mirroring: links, mirror topics and their log entries |
 //! | 15 | logged expiration and compact state of producers; recorded losses of links and backups; S3 host names in use |
+//! | 16 | catch-up that its receiver paces; checks and repairs of replica placement |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -29,7 +30,7 @@ use std::fmt;
 pub struct FeatureLevel(u32);
 
 /// What this build understands: the last line of the table above.
-pub const BUILD: FeatureLevel = FeatureLevel(15);
+pub const BUILD: FeatureLevel = FeatureLevel(16);
 
 impl FeatureLevel {
     /// Builds below it cannot open data directories of format 2.
@@ -94,6 +95,9 @@ impl FeatureLevel {
 
     /// Builds below it forget a mirror's losses, and show clients the mark on copied group offsets.
     pub const MIRROR_LOSSES: Self = Self(15);
+
+    /// Builds below it neither check nor repair the placement of replicas.
+    pub const REPLICA_PLACEMENT: Self = Self(16);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);
