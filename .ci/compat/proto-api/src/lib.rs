@@ -1,5 +1,9 @@
 //! One module for each release of logd-proto.
 
+#[macro_use]
+mod macros;
+
 pub mod of_0a055d8;
 pub mod of_7423c59;
 pub mod of_748e095;
+pub mod of_8e5c2ed;

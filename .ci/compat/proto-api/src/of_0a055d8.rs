@@ -3,32 +3,6 @@
 use logd_proto::rpc::{admin, backup, mirror, peer, s3, tunnel, v1};
 use tonic::{Request, Response, Status};
 
-macro_rules! structs {
-    ($module:ident: $($name:ident { $($field:ident)* })*) => {
-        $(const _: fn($module::$name) = |$module::$name { $($field: _),* }| ();)*
-    };
-}
-
-macro_rules! variants {
-    ($name:ty: $($variant:ident)*) => {
-        const _: fn($name) = |value| {
-            type Enum = $name;
-            match value { $(Enum::$variant { .. } => ()),* }
-        };
-    };
-}
-
-macro_rules! service {
-    ($module:ident, $name:path: $($method:ident($request:ident) -> $response:ident;)*) => {
-        #[tonic::async_trait]
-        impl $name for Mock {
-            $(async fn $method(&self, _: Request<$module::$request>) -> Result<Response<$module::$response>, Status> {
-                Ok(Response::new(Default::default()))
-            })*
-        }
-    };
-}
-
 pub struct Mock;
 
 pub fn is_stalled(replica: &admin::FailedReplica) -> bool {
