@@ -87,6 +87,13 @@ impl WriteBudget {
         self.charged_bytes() > self.options.tail_budget_bytes || self.is_wal_full()
     }
 
+    /// Whether a quarter of the tail budget, or a little more of the WAL, would saturate the disk.
+    pub fn is_nearly_saturated(&self) -> bool {
+        let wal_limit = self.options.wal_budget_bytes / 8 * 5;
+        self.charged_bytes() > self.options.tail_budget_bytes / 4 * 3
+            || self.wal_bytes() > wal_limit.max(self.options.wal_file_bytes)
+    }
+
     /// The active file alone never fills the WAL, because no checkpoint can free it.
     pub fn is_wal_full(&self) -> bool {
         let limit = self.options.wal_budget_bytes / 4 * 3;

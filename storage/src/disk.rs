@@ -340,6 +340,16 @@ impl Disk {
         self.0.engine.budget.is_saturated()
     }
 
+    /// Background writes should slow down, or they would [saturate](Disk::is_saturated) the disk.
+    pub fn is_nearly_saturated(&self) -> bool {
+        self.0.engine.budget.is_nearly_saturated()
+    }
+
+    /// As [`Log::is_swamped`].
+    pub fn is_over_hard_limit(&self) -> bool {
+        self.0.engine.budget.is_over_hard_limit()
+    }
+
     /// Calls `f` once the disk is not saturated, or is gone.
     pub fn when_relieved(&self, f: Box<dyn FnOnce() + Send>) {
         self.0.engine.when_relieved(f);

@@ -302,6 +302,14 @@ impl Incoming {
         Ok(())
     }
 
+    /// Waits until the device has written the records that were taken so far.
+    ///
+    /// # Errors
+    /// If the sync fails. The copy must then be dropped.
+    pub fn flush(&self) -> Result<(), FilesError> {
+        Ok(self.growing.as_ref().map_or(Ok(()), NewFiles::sync_log)?)
+    }
+
     /// Ends a segment that has arrived: makes it durable, and checks that it is what was offered.
     fn finish(&mut self, image: &SegmentImage) -> Result<(), FilesError> {
         let Some(growing) = self.growing.take() else {

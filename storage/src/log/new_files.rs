@@ -120,6 +120,11 @@ impl NewFiles {
         begun.map_err(|source| self.sync_failed(&self.segment.log_path, source))
     }
 
+    pub fn sync_log(&self) -> Result<(), NewFilesError> {
+        let synced = self.log.sync_data();
+        synced.map_err(|source| self.sync_failed(&self.segment.log_path, source))
+    }
+
     fn sync_failed(&self, path: &Path, source: io::Error) -> NewFilesError {
         if !is_shortage(&source) && !is_gone(&self.log_of, &source) {
             // A failed sync is final, as everywhere: it is not tried again, and no later write is trusted.

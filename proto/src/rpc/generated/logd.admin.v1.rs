@@ -370,6 +370,39 @@ pub struct FailoverReplica {
     pub offline_reason: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListCopiesRequest {
+    /// Only for the partitions that the asked broker leads.
+    #[prost(bool, tag = "1")]
+    pub local: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListCopiesResponse {
+    /// One for each receiving broker.
+    #[prost(message, repeated, tag = "1")]
+    pub copies: ::prost::alloc::vec::Vec<CopyProgress>,
+    /// Live brokers that did not respond, or are too old to. Their partitions are missing from the sums.
+    #[prost(int32, repeated, tag = "2")]
+    pub unreported_brokers: ::prost::alloc::vec::Vec<i32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyProgress {
+    #[prost(int32, tag = "1")]
+    pub node_id: i32,
+    #[prost(uint32, tag = "2")]
+    pub partitions: u32,
+    /// An estimate.
+    #[prost(uint64, tag = "3")]
+    pub remaining_bytes: u64,
+    /// How fast the remaining bytes fall, and over what time that was measured.
+    #[prost(sint64, tag = "4")]
+    pub bytes_per_second: i64,
+    #[prost(uint64, tag = "5")]
+    pub measured_ms: u64,
+    /// Empty, `unreachable`, `disk_space` or `no_progress`. Later releases may add causes.
+    #[prost(string, tag = "6")]
+    pub blocked_by: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListBlockedTasksRequest {
     /// Only those of the broker that is asked.
     #[prost(bool, tag = "1")]
@@ -990,6 +1023,31 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "ListBlockedTasks"));
             self.inner.unary(req, path, codec).await
         }
+        /// The records that brokers still have to receive, after an outage, on a new disk or in a reassignment.
+        pub async fn list_copies(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListCopiesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCopiesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/logd.admin.v1.Admin/ListCopies",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("logd.admin.v1.Admin", "ListCopies"));
+            self.inner.unary(req, path, codec).await
+        }
         /// The broker gives up what it leads and gets nothing new.
         pub async fn drain(
             &mut self,
@@ -1544,6 +1602,16 @@ pub mod admin_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
+        /// The records that brokers still have to receive, after an outage, on a new disk or in a reassignment.
+        async fn list_copies(
+            &self,
+            request: tonic::Request<super::ListCopiesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCopiesResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
         /// The broker gives up what it leads and gets nothing new.
         async fn drain(
             &self,
@@ -2092,6 +2160,49 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListBlockedTasksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/logd.admin.v1.Admin/ListCopies" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListCopiesSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::ListCopiesRequest>
+                    for ListCopiesSvc<T> {
+                        type Response = super::ListCopiesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListCopiesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::list_copies(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListCopiesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

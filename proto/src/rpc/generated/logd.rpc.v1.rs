@@ -251,6 +251,138 @@ pub mod service_response {
         }
     }
 }
+/// Asks for permission to send records to a replica that is catching up. From feature level 16.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreditRequest {
+    #[prost(message, optional, tag = "1")]
+    pub group: ::core::option::Option<GroupId>,
+    #[prost(enumeration = "credit_request::Priority", tag = "2")]
+    pub priority: i32,
+    #[prost(bool, tag = "3")]
+    pub learner: bool,
+    /// The smallest and the largest useful grant. Both are 0 in a request that only returns credit.
+    #[prost(uint64, tag = "4")]
+    pub min_bytes: u64,
+    #[prost(uint64, tag = "5")]
+    pub max_bytes: u64,
+    /// The part of the previous grant that will not be used.
+    #[prost(uint64, tag = "6")]
+    pub returned_bytes: u64,
+    /// An estimate of all that the replica lacks.
+    #[prost(uint64, tag = "7")]
+    pub remaining_bytes: u64,
+    #[prost(uint64, tag = "8")]
+    pub commit_index: u64,
+}
+/// Nested message and enum types in `CreditRequest`.
+pub mod credit_request {
+    /// Higher values are served first.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Priority {
+        /// The partition has all its voters in sync.
+        Move = 0,
+        Repair = 1,
+        /// The partition's writes wait for this replica.
+        Quorum = 2,
+        /// The replica is in sync, and has refused an append.
+        InSync = 3,
+    }
+    impl Priority {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Move => "MOVE",
+                Self::Repair => "REPAIR",
+                Self::Quorum => "QUORUM",
+                Self::InSync => "IN_SYNC",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "MOVE" => Some(Self::Move),
+                "REPAIR" => Some(Self::Repair),
+                "QUORUM" => Some(Self::Quorum),
+                "IN_SYNC" => Some(Self::InSync),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreditResponse {
+    #[prost(enumeration = "credit_response::Status", tag = "1")]
+    pub status: i32,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// Although it lacks space, the replica takes records that precede a control entry or a transaction marker.
+    #[prost(bool, tag = "3")]
+    pub has_reserve: bool,
+}
+/// Nested message and enum types in `CreditResponse`.
+pub mod credit_response {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Status {
+        /// Other copies come first; ask again. Unknown values are read as this one.
+        Busy = 0,
+        Granted = 1,
+        DiskFull = 2,
+        /// The remaining space is kept for other partitions.
+        LowSpace = 3,
+        NotOpen = 4,
+    }
+    impl Status {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Busy => "BUSY",
+                Self::Granted => "GRANTED",
+                Self::DiskFull => "DISK_FULL",
+                Self::LowSpace => "LOW_SPACE",
+                Self::NotOpen => "NOT_OPEN",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "BUSY" => Some(Self::Busy),
+                "GRANTED" => Some(Self::Granted),
+                "DISK_FULL" => Some(Self::DiskFull),
+                "LOW_SPACE" => Some(Self::LowSpace),
+                "NOT_OPEN" => Some(Self::NotOpen),
+                _ => None,
+            }
+        }
+    }
+}
 /// Asks for the sizes and write rates of the receiver's replicas, from feature level 9.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PartitionLoadRequest {}

@@ -7,7 +7,7 @@ pub struct Envelope {
     pub id: u64,
     #[prost(
         oneof = "envelope::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 40, 30, 31, 45, 46, 32"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 40, 30, 31, 45, 46, 32, 50, 51"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
@@ -71,6 +71,10 @@ pub mod envelope {
         PartitionLoadResponse(crate::rpc::v1::PartitionLoadResponse),
         #[prost(message, tag = "32")]
         ClaimsRequest(crate::rpc::v1::ClaimsRequest),
+        #[prost(message, tag = "50")]
+        CreditRequest(crate::rpc::v1::CreditRequest),
+        #[prost(message, tag = "51")]
+        CreditResponse(crate::rpc::v1::CreditResponse),
     }
 }
 /// Generated client implementations.
