@@ -25,6 +25,7 @@ use super::metadata::machine::View;
 use super::metadata::state::ClusterState;
 use super::metadata_client::MetadataClient;
 use super::producer_ids::ProducerIdAllocator;
+use super::reassignment::copies::CopyMonitor;
 use super::reassignment::moves::ReassignmentTask;
 use super::replicas::acknowledged::AcknowledgedPositions;
 use super::replicas::reconcile::{ReplicaReconciler, SpecOf};
@@ -60,6 +61,7 @@ pub struct ClusterParts {
     pub metadata: Arc<MetadataClient>,
     pub peers: Peers,
     pub leaders: Arc<LeaderTable>,
+    pub copies: Arc<CopyMonitor>,
     pub liveness: Arc<BrokerLiveness>,
     pub leadership: Arc<LeadershipManager>,
     pub load: Arc<LoadMonitor>,
@@ -145,6 +147,7 @@ impl Cluster {
             planning: planning.clone(),
         });
         Self(Box::new(ClusterParts {
+            copies: Arc::default(),
             controller: Arc::new(Controller {
                 metadata: metadata.clone(),
                 liveness: liveness.clone(),
@@ -307,6 +310,7 @@ impl Cluster {
             detector: self.peers.detector().clone(),
             registry: self.registry.clone(),
             claims,
+            copies: self.copies.clone(),
         };
         tasks.spawn(reassignments.run());
         tasks.spawn(self.balancer.clone().sample_write_rates());

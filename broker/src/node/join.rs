@@ -13,7 +13,7 @@ use crate::config::live::ConfigPublisher;
 use crate::config::start::{Config, TlsMode};
 use crate::partition::{Clock, Registry};
 use crate::peers::{Connector, FailureDetector, PeerServerContext, Peers, TunnelAcceptor};
-use crate::raft::{Exchange, Links, Throttle};
+use crate::raft::{Exchange, Links, ReceiverLimits, Throttle};
 use logd_network::authorizer::Authorizer;
 use logd_proto::rpc::admin::Search;
 use logd_storage::Disk;
@@ -140,6 +140,11 @@ impl JoiningBroker {
             room_on(disk),
         );
         let exchange = exchange.with_spare(spare_on(disk, config.storage.reserve_bytes));
+        let exchange = exchange.with_catch_up_limits(ReceiverLimits::of(
+            disk,
+            config.storage.tail_budget_bytes as u64,
+            config.storage.reserve_bytes,
+        ));
         let paused = detector.clone();
         let exchange = exchange.with_pause_detection(Arc::new(move || paused.has_just_resumed()));
         let server = PeerServerContext {

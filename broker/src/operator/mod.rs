@@ -6,6 +6,7 @@
 
 mod balance;
 mod blocked_tasks;
+mod copies;
 mod describe;
 mod failover;
 mod load;
@@ -264,6 +265,14 @@ impl Admin for OperatorService {
         Ok(Response::new(
             ready.list_failovers(request.into_inner()).await,
         ))
+    }
+
+    async fn list_copies(
+        &self,
+        request: Request<api::ListCopiesRequest>,
+    ) -> Answer<api::ListCopiesResponse> {
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
+        Ok(Response::new(ready.list_copies(request.into_inner()).await))
     }
 
     async fn list_blocked_tasks(

@@ -429,6 +429,10 @@ pub fn set_dirty_ratio(ratio: f64) {
     gauge(&CORE.recorder, &COMPACTION_DIRTY_RATIO, &[]).set(ratio);
 }
 
+pub fn set_copy_remaining_bytes(bytes: u64) {
+    gauge(&CORE.recorder, &CATCH_UP_REMAINING_BYTES, &[]).set(bytes as f64);
+}
+
 pub fn set_storage_blocked(task: &str, cause: &str, count: usize) {
     gauge(&CORE.recorder, &STORAGE_BLOCKED, &[task, cause]).set(count as f64);
 }

@@ -112,6 +112,8 @@ declare_metrics! {
     PARTITIONS_UNDER_REPLICATED: Gauge = "logd_partitions_under_replicated";
     /// partitions led by this broker that have writes waiting and have committed none for 4 s
     PARTITIONS_STALLED: Gauge = "logd_partitions_stalled";
+    /// estimated bytes that assigned replicas outside the ISR lack, of the partitions led by this broker
+    CATCH_UP_REMAINING_BYTES: Gauge = "logd_partitions_catch_up_remaining_bytes";
     /// partitions with two replicas that this broker leads alone after a failover; their new records are on one disk
     PARTITIONS_SINGLE_COPY: Gauge = "logd_partitions_single_copy";
     /// replicas on this broker that may continue alone, but could not yet: they have not been in sync since they were opened

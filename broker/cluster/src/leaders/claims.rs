@@ -2,23 +2,26 @@
 //! replicas.
 //!
 //! Only a serving leader makes a claim. A new leader does so at once. Members and in-sync replicas are checked
-//! every few seconds, because nothing urgent depends on them.
+//! every few seconds, and more often while a connected voter is catching up.
 
 use super::manager::LeadershipManager;
 use super::table::Claim;
 use logd_proto::Uuid;
 use logd_replication::partition::Partition;
-use logd_replication::peers::{PeerState, PeerStates};
+use logd_replication::raft::{CAUGHT_UP_WITHIN, DiskId};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// A follower is in sync if it is at most this many entries behind.
-const IN_SYNC_LAG_MAX: u64 = 1_000;
+/// The bounds of the interval while voters are catching up. It grows with the number of their partitions.
+const CATCH_UP_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const CATCH_UP_INTERVAL_MAX: Duration =
+    Duration::from_millis(CAUGHT_UP_WITHIN.as_millis() as u64 / 4);
 
 /// Partitions whose role may have changed.
 #[derive(Debug, Default)]
@@ -39,40 +42,63 @@ impl LeadershipManager {
     /// Makes claims until it is dropped.
     pub(crate) async fn claim_leaderships(self: Arc<Self>, queue: Arc<ClaimQueue>) {
         let mut peer_states = self.detector.subscribe();
+        let mut catching_up = BTreeSet::new();
+        let (mut check_all_at, mut recheck_at) = (Instant::now(), Instant::now());
         loop {
-            let check_all = tokio::select! {
+            tokio::select! {
                 biased;
-                changed = peer_states.changed() => if changed.is_err() { return } else { true },
-                () = queue.wake.notified() => false,
-                () = tokio::time::sleep(self.registry.pause(CHECK_INTERVAL)) => true,
-            };
-            let now = peer_states.borrow_and_update().clone();
-            let due = std::mem::take(&mut *queue.due.lock());
-            if check_all {
-                self.registry.all().iter().for_each(|p| self.claim(&now, p));
+                changed = peer_states.changed() => match changed {
+                    Ok(()) => check_all_at = Instant::now(),
+                    Err(_) => return,
+                },
+                () = queue.wake.notified() => {}
+                () = sleep_until(check_all_at) => {}
+                () = sleep_until(recheck_at), if !catching_up.is_empty() => {}
+            }
+            let (mut due, now) = (std::mem::take(&mut *queue.due.lock()), Instant::now());
+            if now >= recheck_at {
+                let interval = Duration::from_millis(catching_up.len() as u64);
+                recheck_at = now + interval.clamp(CATCH_UP_INTERVAL_MIN, CATCH_UP_INTERVAL_MAX);
+                due.append(&mut catching_up);
+            }
+            let partitions = if now >= check_all_at {
+                check_all_at = now + self.registry.pause(CHECK_INTERVAL);
+                self.registry.all()
             } else {
-                let found = due
-                    .iter()
-                    .filter_map(|(topic, i)| self.registry.get(topic, *i));
-                found.for_each(|p| self.claim(&now, &p));
+                due.iter()
+                    .filter_map(|(topic, index)| self.registry.get(topic, *index))
+                    .collect()
+            };
+            for partition in partitions {
+                if self.claim(&partition) {
+                    catching_up.insert((partition.topic_id(), partition.index()));
+                }
             }
         }
     }
 
-    fn claim(&self, peer_states: &PeerStates, partition: &Partition) {
+    /// Returns whether a connected voter has yet to catch up.
+    fn claim(&self, partition: &Partition) -> bool {
         let leadership = partition.leadership();
         if !leadership.serving {
-            return;
+            return false;
+        }
+        // As in Kafka, the ISR survives a leader change, and a new partition begins with all its replicas.
+        let progress = partition.raft().progress();
+        match self.leaders.get(&partition.topic_id(), partition.index()) {
+            Some(previous) if previous.generation != partition.generation() => {
+                progress.inherit_isr(&[])
+            }
+            Some(previous) if previous.term != leadership.term => {
+                progress.inherit_isr(&previous.in_sync)
+            }
+            None if partition.offsets().log_end > 0 => progress.inherit_isr(&[]),
+            _ => {}
         }
         let me = self.metadata.disk();
         let members = partition.raft().members();
-        let is_in_sync = |r: &u64| {
-            let alive = peer_states.get(r).is_some_and(PeerState::is_alive);
-            *r == me
-                || (alive
-                    && members.lag(*r) <= IN_SYNC_LAG_MAX
-                    && !self.detector.disk_is_stalled(*r))
-        };
+        let is_in_sync =
+            |r: &DiskId| *r == me || members.is_in_sync(*r) && !self.detector.disk_is_stalled(*r);
         let claim = Claim {
             generation: partition.generation(),
             term: leadership.term,
@@ -84,5 +110,9 @@ impl LeadershipManager {
         };
         self.leaders
             .claim(partition.topic_id(), partition.index(), claim);
+        members
+            .voters
+            .iter()
+            .any(|r| !members.is_caught_up(*r) && self.detector.is_alive(*r))
     }
 }

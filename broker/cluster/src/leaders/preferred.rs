@@ -39,8 +39,10 @@ impl LeadershipManager {
                     Some((disk, *known.unwrap_or(&(connection, Instant::now()))))
                 });
             connections = current.collect();
-            // A disk with learners is busy: partitions that it led would have to wait.
-            let catching_up = self.leaders.learners();
+            // A disk that is catching up is busy: partitions that it led would have to wait.
+            let catching_up = self
+                .leaders
+                .catching_up(|topic, index| self.live_claim(topic, index).is_some());
             let is_eligible = |disk| {
                 connections
                     .get(&disk)

@@ -129,15 +129,25 @@ impl LeaderTable {
         self.table.read().claims.get(&(*topic, index)).cloned()
     }
 
-    /// Disks that are being written to somewhere and do not vote there yet.
-    pub fn learners(&self) -> BTreeSet<DiskId> {
+    /// Disks that are learners or out of sync in some partition. Only claims that are `is_live` count.
+    pub fn catching_up(&self, is_live: impl Fn(&Uuid, i32) -> bool) -> BTreeSet<DiskId> {
         let table = self.table.read();
         let current = table
             .claims
             .iter()
             .filter(|((topic, _), _)| table.topics.contains(topic));
-        let learners = current.flat_map(|(_, claim)| &claim.learners);
-        learners.copied().collect_btree()
+        let replicas = current.flat_map(|(key, claim)| {
+            let members = claim.voters.iter().chain(&claim.learners);
+            members
+                .filter(|disk| !claim.in_sync.contains(disk))
+                .map(|disk| (*key, *disk))
+        });
+        let replicas: Vec<_> = replicas.collect();
+        drop(table);
+        let live = replicas
+            .into_iter()
+            .filter(|((topic, index), _)| is_live(topic, *index));
+        live.map(|(_, disk)| disk).collect_btree()
     }
 
     /// Wakes whenever a claim was noted.

@@ -17,13 +17,13 @@ use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
 use logd_replication::partition::{Partition, StandbyState};
-use logd_replication::raft::{DiskId, ProposeError};
+use logd_replication::raft::{CAUGHT_UP_WITHIN, DiskId, ProposeError};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 /// How long the target may take to become ready.
-const READY_TIMEOUT: Duration = Duration::from_secs(2);
+const READY_TIMEOUT: Duration = CAUGHT_UP_WITHIN;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -7,12 +7,14 @@
 //! next goes on where this broker stopped.
 //! Not here: which brokers are wanted (`targets`), and files (`reconcile`).
 
+use super::copies::{CopyBlocker, CopyMonitor, CopyTotals};
+use super::slots::{CopyKind, CopySlots};
 use super::voters::{Step, partition_step, restore_targets};
 use crate::failover::host::TwoReplicaFailover;
 use crate::leaders::claims::ClaimQueue;
 use crate::leaders::manager::LeadershipManager;
 use crate::leaders::policy::transfer::{drain_transferee, least_lagging_voter};
-use crate::metadata::command::{Command, Move, TopicId};
+use crate::metadata::command::{Command, Duty, Move, TopicId};
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
 use futures_util::future::join_all;
@@ -23,10 +25,8 @@ use logd_replication::raft::{DiskId, Members, ProposeError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
-
-/// Partitions of one broker that are copied elsewhere at once: clients come first.
-pub const MOVING_AT_ONCE: usize = 16;
 
 /// Steps taken side by side: each is an entry in its group's log.
 const STEPS_AT_ONCE: usize = 64;
@@ -55,6 +55,7 @@ pub struct ReassignmentTask {
     pub(crate) detector: FailureDetector,
     pub(crate) registry: Arc<Registry>,
     pub(crate) claims: Arc<ClaimQueue>,
+    pub(crate) copies: Arc<CopyMonitor>,
 }
 
 /// The disks that a partition's target brokers have now; `None` if one of them is not registered.
@@ -66,6 +67,27 @@ fn wanted_disks(state: &ClusterState, target: &[i32]) -> Option<Vec<DiskId>> {
 fn is_there(now: &Members, wanted: &[DiskId]) -> bool {
     let all_vote = wanted.iter().all(|r| now.voters.contains(r));
     all_vote && now.voters.len() == wanted.len() && now.learners.is_empty() && !now.changing
+}
+
+/// Adds what a partition's `assigned` brokers and their disks still lack.
+fn count_copies<'a>(
+    totals: &mut BTreeMap<i32, CopyTotals>,
+    partition: &Partition,
+    members: &Members,
+    assigned: impl Iterator<Item = (&'a i32, &'a DiskId)>,
+    is_alive: impl Fn(DiskId) -> bool,
+) {
+    let progress = partition.raft().progress();
+    for (&node, &disk) in assigned.filter(|(_, disk)| !members.is_in_sync(**disk)) {
+        let blocker = match is_alive(disk) {
+            true => progress.lacks_space(disk).then_some(CopyBlocker::DiskSpace),
+            false => Some(CopyBlocker::Unreachable),
+        };
+        let total = totals.entry(node).or_default();
+        total.partitions += 1;
+        total.remaining_bytes += progress.remaining_bytes(members, disk);
+        total.blocker = total.blocker.max(blocker);
+    }
 }
 
 impl ReassignmentTask {
@@ -95,8 +117,9 @@ impl ReassignmentTask {
         let me = self.metadata.disk();
         let alive = |r: DiskId| r == me || peer_states.get(&r).is_some_and(PeerState::is_alive);
         let mut steps = Vec::new();
-        let (mut begun, mut over) = (Vec::new(), Vec::new());
-        let (mut copying, mut returning) = (0, false);
+        let (mut slots, mut over) = (CopySlots::default(), Vec::new());
+        let mut has_learners = false;
+        let mut totals = self.copies.is_due(Instant::now()).then(BTreeMap::new);
         for partition in self.registry.all() {
             let leadership = partition.leadership();
             let key = (partition.topic_id(), partition.index());
@@ -122,6 +145,11 @@ impl ReassignmentTask {
                 continue;
             };
             let now = partition.raft().members();
+            if let Some(totals) = &mut totals {
+                count_copies(totals, &partition, &now, target.iter().zip(&wanted), alive);
+            }
+            let node = self.metadata.node_id();
+            let drain = drain_transferee(state, node, &wanted, &now, alive).map(Step::HandOver);
             if is_there(&now, &wanted) {
                 if topic.moves.contains_key(&key.1) {
                     over.push(Move {
@@ -130,39 +158,47 @@ impl ReassignmentTask {
                         target: Some(target.clone()),
                     });
                 }
-                let transferee =
-                    drain_transferee(state, self.metadata.node_id(), &wanted, &now, alive);
-                steps.extend(
-                    transferee
-                        .map(Step::HandOver)
-                        .map(|step| Due { partition, step }),
-                );
+                steps.extend(drain.map(|step| Due { partition, step }));
                 continue;
             }
             // The replica that a failover left behind only catches up, and takes no turn from reassignments.
             let failed_over = state.failovers.is_open(&key.0, key.1);
-            match failed_over {
-                true => returning |= now.learners.iter().any(|disk| alive(*disk)),
-                false => copying += usize::from(!now.learners.is_empty()),
+            let kind = match now.voters.iter().all(|voter| alive(*voter)) {
+                true => CopyKind::Move,
+                false => CopyKind::Repair,
+            };
+            has_learners |= now.learners.iter().any(|disk| alive(*disk));
+            let is_copying = now.learners.iter().any(|disk| {
+                alive(*disk)
+                    && !now.is_caught_up(*disk)
+                    && !partition.raft().progress().lacks_space(*disk)
+            });
+            if is_copying && !failed_over {
+                slots.occupy(kind);
             }
             let is_ready = |disk| alive(disk) && (!failed_over || self.failover.may_promote(disk));
             let wanted = match state.remote.restores.contains_key(&TopicId(key.0)) && !failed_over {
                 true => restore_targets(&now, wanted, alive),
                 false => wanted,
             };
-            match partition_step(&now, &wanted, me, is_ready) {
-                Some(step @ Step::AddLearner(_)) if now.learners.is_empty() => {
-                    begun.push(Due { partition, step });
+            // A drain does not wait for a copy.
+            let drain = drain.filter(|_| state.duty(node) == Duty::Draining && !now.changing);
+            match drain.or_else(|| partition_step(&now, &wanted, me, is_ready)) {
+                Some(step @ Step::AddLearner(_))
+                    if !now.learners.iter().any(|disk| alive(*disk)) =>
+                {
+                    slots.request(kind, key, Due { partition, step });
                 }
                 Some(step) => steps.push(Due { partition, step }),
                 None => {}
             }
         }
-        begun.sort_by_key(|due| (due.partition.topic_id(), due.partition.index()));
-        begun.truncate(MOVING_AT_ONCE.saturating_sub(copying));
-        steps.extend(begun);
+        if let Some(totals) = totals {
+            self.copies.record(totals, Instant::now());
+        }
+        steps.extend(slots.admitted());
         steps.truncate(STEPS_AT_ONCE);
-        let busy = copying > 0 || returning || !steps.is_empty() || !over.is_empty();
+        let busy = has_learners || !steps.is_empty() || !over.is_empty();
         self.take(steps, failed).await;
         self.say_over(over).await;
         busy

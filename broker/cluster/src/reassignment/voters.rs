@@ -4,7 +4,6 @@
 //! caught up, and one that leaves goes only together with the one that replaces it.
 //! Not here: who should be a member (`placement`, the brokers that have joined).
 
-use crate::leaders::policy::transfer::LAG_MAX;
 use logd_proto::collect::CollectBTree;
 use logd_replication::raft::{DiskId, Members};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +34,7 @@ pub fn next_step(
     if let Some(new) = wanted.copied().find(|r| !members.contains(r)) {
         return Some(Step::AddLearner(new));
     }
-    let caught_up = |r: &DiskId| now.voters.contains(r) || now.lag(*r) <= LAG_MAX;
+    let caught_up = |r: &DiskId| now.voters.contains(r) || now.is_caught_up(*r);
     if now.voters != *voters && !voters.is_empty() && voters.iter().all(caught_up) {
         return Some(Step::SetVoters(voters.clone()));
     }
@@ -56,7 +55,7 @@ pub fn leave_joint(now: &Members, me: DiskId) -> Option<Step> {
 
 /// What the leader `me` of a partition's group should do next so that `wanted` are its members. If
 /// `me` is to leave, the first of `wanted` that can lead takes over. Nothing is begun with a disk
-/// that is away: the group stays as it is until the disk is back.
+/// that is away: until it is back, only lost voters are replaced.
 pub fn partition_step(
     now: &Members,
     wanted: &[DiskId],
@@ -67,10 +66,8 @@ pub fn partition_step(
     if now.changing || voters.is_empty() {
         return leave_joint(now, me);
     }
-    let mut missing = wanted.iter().copied().filter(|r| !now.contains(*r));
-    if let Some(first) = missing.next() {
-        let there = std::iter::once(first).chain(missing).find(|r| alive(*r));
-        return there.map(Step::AddLearner);
+    if let Some(new) = wanted.iter().find(|r| !now.contains(**r) && alive(**r)) {
+        return Some(Step::AddLearner(*new));
     }
     if now.voters == voters {
         return now.learners.first().copied().map(Step::RemoveLearner);
@@ -78,15 +75,24 @@ pub fn partition_step(
     let there = |r: &DiskId| *r == me || alive(*r);
     // A replica that comes back may vote once it holds the entry that took it in (`heal`).
     let taken_in = |r: &DiskId| now.matched.get(r).is_some_and(|at| at + 1 >= now.named_at);
-    let caught_up = |r: &DiskId| now.lag(*r) <= LAG_MAX && taken_in(r);
+    let caught_up = |r: &DiskId| now.is_caught_up(*r) && taken_in(r);
     let ready = |r: &DiskId| now.voters.contains(r) || (there(r) && caught_up(r));
     if !wanted.iter().all(ready) {
-        return None;
+        // A repair does not wait for the other targets of a move.
+        let lost = now
+            .voters
+            .iter()
+            .find(|r| !voters.contains(r) && !there(r))?;
+        let rebuilt = wanted
+            .iter()
+            .find(|r| now.learners.contains(r) && ready(r))?;
+        let kept = now.voters.iter().filter(|r| *r != lost);
+        return vote(now, kept.chain([rebuilt]).copied().collect_btree(), there);
     }
     if voters.contains(&me) {
         return vote(now, voters, there);
     }
-    let can_lead = |r: &&DiskId| now.voters.contains(r) && there(r) && now.lag(**r) <= LAG_MAX;
+    let can_lead = |r: &&DiskId| now.voters.contains(r) && there(r) && now.is_caught_up(**r);
     match wanted.iter().find(can_lead) {
         Some(transferee) => Some(Step::HandOver(*transferee)),
         None => vote(now, voters.into_iter().chain([me]).collect(), there),
@@ -144,7 +150,7 @@ pub fn metadata_voters(
 ) -> BTreeSet<DiskId> {
     let room = metadata_seats(brokers.len());
     let votes = |r: &DiskId| now.voters.contains(r);
-    let ready = |r: &DiskId| now.learners.contains(r) && now.lag(*r) <= LAG_MAX && alive(*r);
+    let ready = |r: &DiskId| now.learners.contains(r) && now.is_caught_up(*r) && alive(*r);
     let mut candidates: Vec<DiskId> = brokers
         .iter()
         .copied()
@@ -184,7 +190,7 @@ pub fn spread_over_racks(
     let ready = now
         .learners
         .iter()
-        .filter(|l| alive(**l) && now.lag(**l) <= LAG_MAX);
+        .filter(|l| alive(**l) && now.is_caught_up(**l));
     let (fewest, promoted) = ready.filter_map(with_rack_size).min()?;
     let (most, demoted) = now.voters.iter().filter_map(with_rack_size).max()?;
     let kept = now.voters.iter().copied().filter(|voter| *voter != demoted);
@@ -194,6 +200,7 @@ pub fn spread_over_racks(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use logd_replication::raft::SyncState;
 
     fn set(of: &[u64]) -> BTreeSet<u64> {
         of.iter().copied().collect()
@@ -209,6 +216,11 @@ mod tests {
             applied: 1_000,
             named_at: 1,
             matched: matched.iter().copied().collect(),
+            sync: matched
+                .iter()
+                .filter(|(_, at)| *at >= 990)
+                .map(|(disk, _)| (*disk, SyncState::CaughtUp))
+                .collect(),
         }
     }
 
@@ -343,6 +355,18 @@ mod tests {
     }
 
     #[test]
+    fn a_rebuilt_replica_votes_while_a_move_waits_for_a_dead_broker() {
+        for learners in [&[9][..], &[4, 9]] {
+            let now = members(&[1, 2, 3], learners, &[(3, 1_000), (9, 1_000)]);
+            assert_eq!(
+                step(&now, &[1, 9, 4], &[2, 4]),
+                Some(Step::SetVoters(set(&[1, 3, 9])))
+            );
+            assert_eq!(step(&now, &[1, 9, 4], &[4]), None, "no voter is lost");
+        }
+    }
+
+    #[test]
     fn metadata_goes_from_one_voter_to_three() {
         let brokers = set(&[1, 2, 3]);
         let one_ready = members(&[1], &[2, 3], &[(2, 1_000)]);
@@ -426,7 +450,7 @@ mod tests {
         let mut now = members(&[1, 2, 3, 4, 5], &[6, 7, 8], &[]);
         let spread = |now: &Members, dead| spread_over_racks(now, &racks, &none, 5, |r| r != dead);
         assert_eq!(spread(&now, 0), None, "no learner has caught up");
-        now.matched = (1..=8).map(|disk| (disk, 1_000)).collect();
+        now.sync = (1..=8).map(|disk| (disk, SyncState::CaughtUp)).collect();
         assert_eq!(spread(&now, 2), None, "a voter is down");
         for voters in [[1, 2, 3, 5, 6], [1, 2, 5, 6, 8], [1, 5, 6, 7, 8]] {
             assert_eq!(spread(&now, 0), Some(Step::SetVoters(set(&voters))));

@@ -461,7 +461,7 @@ impl Services {
             Some(nearby::Follower {
                 node,
                 rack: broker.rack.as_deref(),
-                in_sync: heard && claim.in_sync.contains(disk),
+                in_sync: heard && claim.in_sync.contains(disk) && members.is_caught_up(*disk),
                 end_offset: partition.reader().end_of_entry(*matched)?,
                 lag: members.lag(*disk),
             })

@@ -39,21 +39,24 @@ pub use transport::{PeerChannel, PeerNetwork, ResponseStream, RpcFuture};
 pub use tunnel::{TUNNEL_MESSAGE_BYTES_MAX, TunnelClosed, TunnelReceiver, TunnelSender};
 pub use tunnel_service::{TunnelAcceptor, TunnelDialer};
 
-use crate::raft::{self, CallError, DiskId, Exchange, Lane, Transport};
+use crate::raft::{self, CallError, CreditFuture, DiskId, Exchange, Lane, Transport};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use link::PeerLink;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{
-    Acknowledged, GroupMessage, IdentifyRequest, Identity, JoinRequest, JoinResponse, Leaders,
-    Orphans, Outlooks, ProposeRequest, ProposeResponse,
+    Acknowledged, CreditRequest, GroupMessage, IdentifyRequest, Identity, JoinRequest,
+    JoinResponse, Leaders, Orphans, Outlooks, ProposeRequest, ProposeResponse,
 };
 use parking_lot::RwLock;
 use request_table::ResponseFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The feature level from which brokers grant credit for catch-up.
+const CREDITS_SINCE: u32 = 16;
 
 /// The half of a disk's random identity that stands for it in Raft groups: openraft counts in 64
 /// bits, and half of a random 128-bit number is as unique as a cluster needs.
@@ -300,6 +303,31 @@ impl Transport for Peers {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Kind, CallError>> {
         self.call_group(message, Some(lane), timeout)
+    }
+
+    fn connection(&self, to: DiskId) -> Option<u64> {
+        self.0.detector.connection(to)
+    }
+
+    fn request_credit(
+        &self,
+        to: DiskId,
+        request: CreditRequest,
+        timeout: Duration,
+    ) -> Option<CreditFuture> {
+        if self.0.handler.identity().feature_level < CREDITS_SINCE {
+            return None;
+        }
+        let response = self.send(to, Body::CreditRequest(request), Some(Lane::Small), timeout);
+        Some(Box::pin(async move {
+            match response?.await? {
+                Body::CreditResponse(response) => Ok(response),
+                _ => Err(CallError::Refused {
+                    to,
+                    why: "it does not understand requests for credit".into(),
+                }),
+            }
+        }))
     }
 
     fn together_bytes_max(&self, to: DiskId) -> usize {

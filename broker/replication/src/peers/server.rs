@@ -381,6 +381,14 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
             }
             DONE
         }
+        Some(Body::CreditRequest(request)) => {
+            return spawned(
+                context
+                    .exchange
+                    .grant_credit(disk, request)
+                    .map(Body::CreditResponse),
+            );
+        }
         Some(Body::Gossip(gossip)) => {
             context.handler.gossip(disk, gossip.message);
             DONE

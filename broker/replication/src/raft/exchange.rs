@@ -10,6 +10,7 @@
 //! Not here: bytes and sockets, and who may connect at all (`peers`).
 
 use super::candidacy::{Candidacy, FENCED, Vetted};
+use super::catch_up::{CatchUpReceiver, CreditUse, ReceiverLimits};
 use super::files::{Inbox, Travelling};
 use super::handle::RaftHandle;
 use super::parcels::Parcels;
@@ -23,6 +24,7 @@ use super::types::{DiskId, Timers};
 use super::vote::vote_ignoring_lease;
 use super::wire;
 use futures_util::future::BoxFuture;
+use logd_proto::rpc::v1::credit_response::Status;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{self as rpc, GroupMessage};
 use logd_storage::{Log, LogKey};
@@ -31,6 +33,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Whether a disk's broker has been heard a moment ago.
 pub type Hears = Arc<dyn Fn(DiskId) -> bool + Send + Sync>;
@@ -61,6 +64,7 @@ pub struct Exchange {
     room: Room,
     spare: Room,
     headroom: Option<Room>,
+    catch_up: Arc<CatchUpReceiver>,
     pub(super) full: FullDisks,
     pub(super) scheduler: Arc<Scheduler>,
 }
@@ -82,6 +86,7 @@ impl Exchange {
             room,
             spare: Arc::new(|| false),
             headroom: None,
+            catch_up: CatchUpReceiver::new(ReceiverLimits::default()),
             full: FullDisks::default(),
             scheduler: Arc::default(),
         }
@@ -98,6 +103,14 @@ impl Exchange {
     pub fn with_headroom(self, headroom: Room) -> Self {
         Self {
             headroom: Some(headroom),
+            ..self
+        }
+    }
+
+    #[must_use]
+    pub fn with_catch_up_limits(self, limits: ReceiverLimits) -> Self {
+        Self {
+            catch_up: CatchUpReceiver::new(limits),
             ..self
         }
     }
@@ -139,6 +152,9 @@ impl Exchange {
             spare: self.spare.clone(),
             headroom: self.headroom.clone(),
             gate: Gate::default(),
+            catch_up: self.catch_up.clone(),
+            may_have_credit: AtomicBool::new(false),
+            deferred_index: AtomicU64::new(0),
             inbox,
         };
         self.groups.write().insert(key, Arc::new(endpoint));
@@ -162,6 +178,41 @@ impl Exchange {
             Ok((member, kind)) => member.receive(kind),
             Err(why) => Box::pin(std::future::ready(Kind::Refused(why))),
         }
+    }
+
+    /// Responds to a leader's request for catch-up credit.
+    pub fn grant_credit(
+        &self,
+        leader: DiskId,
+        request: rpc::CreditRequest,
+    ) -> BoxFuture<'static, rpc::CreditResponse> {
+        let endpoint = request.group.as_ref().and_then(|group| {
+            let key = LogKey {
+                topic: group.topic_id[..].try_into().ok()?,
+                partition: group.partition,
+            };
+            let endpoint = self.groups.read().get(&key).cloned();
+            endpoint.filter(|endpoint| endpoint.generation == group.generation)
+        });
+        // Before the future runs, so that the credit is not taken from a later grant.
+        if let Some(endpoint) = endpoint.as_ref().filter(|_| request.returned_bytes > 0) {
+            self.catch_up
+                .give_back(endpoint.key, request.returned_bytes);
+        }
+        Box::pin(async move {
+            match endpoint {
+                None => credit_response(Status::NotOpen),
+                Some(_) if request.max_bytes == 0 => credit_response(Status::Granted),
+                Some(endpoint) => endpoint.grant_credit(leader, &request).await,
+            }
+        })
+    }
+
+    pub(super) fn deferred_index(&self, key: &LogKey) -> u64 {
+        let groups = self.groups.read();
+        groups.get(key).map_or(0, |endpoint| {
+            endpoint.deferred_index.load(Ordering::Relaxed)
+        })
     }
 
     fn find(&self, message: GroupMessage) -> Result<(Arc<GroupEndpoint>, Kind), String> {
@@ -208,6 +259,11 @@ struct GroupEndpoint {
     spare: Room,
     headroom: Option<Room>,
     gate: Gate,
+    catch_up: Arc<CatchUpReceiver>,
+    /// Keeps live traffic off the lock of `catch_up`.
+    may_have_credit: AtomicBool,
+    /// The leader's commit index when this replica last refused records, or was asked for credit.
+    deferred_index: AtomicU64,
     inbox: Inbox,
 }
 
@@ -260,6 +316,52 @@ impl GroupEndpoint {
         is_swamped.then_some(TOO_FAST)
     }
 
+    async fn grant_credit(
+        &self,
+        leader: DiskId,
+        request: &rpc::CreditRequest,
+    ) -> rpc::CreditResponse {
+        self.deferred_index
+            .fetch_max(request.commit_index, Ordering::Relaxed);
+        let has_room = self.has_room();
+        if !has_room || !self.has_headroom() {
+            return rpc::CreditResponse {
+                has_reserve: !request.learner && (self.spare)(),
+                ..credit_response(if has_room {
+                    Status::LowSpace
+                } else {
+                    Status::DiskFull
+                })
+            };
+        }
+        if request.learner && self.room.is_some() && !self.catch_up.has_space_for_learners() {
+            return credit_response(Status::LowSpace);
+        }
+        let Some(bytes) = self.catch_up.acquire(self.key, leader, request).await else {
+            return credit_response(Status::Busy);
+        };
+        self.may_have_credit.store(true, Ordering::SeqCst);
+        rpc::CreditResponse {
+            bytes,
+            ..credit_response(Status::Granted)
+        }
+    }
+
+    /// Boxed, to keep the future of each append small.
+    fn charge_credit(&self, kind: &Kind) -> Option<Box<CreditUse>> {
+        let bytes = match kind {
+            _ if !self.may_have_credit.load(Ordering::SeqCst) => return None,
+            Kind::Append(request) if !request.entries.is_empty() => wire::payload_bytes(request),
+            Kind::Piece(piece) => piece.bytes.len(),
+            _ => return None,
+        };
+        // Cleared first, so that a concurrent grant leaves it set.
+        self.may_have_credit.store(false, Ordering::SeqCst);
+        let credit = self.catch_up.charge(self.key, bytes as u64)?;
+        self.may_have_credit.store(true, Ordering::SeqCst);
+        Some(Box::new(credit))
+    }
+
     /// Leaves of an append what the disk takes all the same. Returns the last entry that is left, if there is one.
     fn cut(&self, request: &mut rpc::AppendRequest, why: &str) -> Option<rpc::LogId> {
         let is_new = |entry: &rpc::Entry| needs_room(entry) && !self.holds(id_of(entry));
@@ -287,13 +389,20 @@ impl GroupEndpoint {
 
     fn receive(self: Arc<Self>, mut kind: Kind) -> BoxFuture<'static, Kind> {
         let fences = self.role.fences();
+        let credit = self.charge_credit(&kind);
         if let Some(why) = self.leader_refusal(&kind) {
             return Box::pin(std::future::ready(Kind::Refused(why.into())));
         }
         let mut cut = None;
         match &mut kind {
             Kind::Append(request) if request.entries.iter().any(needs_room) => {
-                if let Some(why) = self.obstacle() {
+                if let Some(why) = self
+                    .obstacle()
+                    .filter(|why| credit.is_none() || *why != TOO_FAST)
+                {
+                    let commit_index = request.committed.map_or(0, |id| id.index);
+                    self.deferred_index
+                        .fetch_max(commit_index, Ordering::Relaxed);
                     cut = self.cut(request, why);
                     if cut.is_none() {
                         return Box::pin(std::future::ready(Kind::Refused(why.into())));
@@ -330,6 +439,7 @@ impl GroupEndpoint {
                 // Boxed, so that the rare requests do not enlarge the future of each append.
                 other => Box::pin(self.handle(other)).await,
             };
+            drop(credit);
             // Raft may have granted this vote after a fence, in a later term. The candidate must not be elected: its
             // log would look as if it descended from the failover.
             if is_vote && self.role.fences() != fences {
@@ -341,6 +451,13 @@ impl GroupEndpoint {
                 None => answer,
             }
         })
+    }
+}
+
+fn credit_response(status: Status) -> rpc::CreditResponse {
+    rpc::CreditResponse {
+        status: status.into(),
+        ..rpc::CreditResponse::default()
     }
 }
 

@@ -7,6 +7,7 @@
 //! for a while.
 //! Not here: the files themselves (storage), and when a snapshot is sent (openraft).
 
+use super::catch_up::{CatchUpSender, CreditOutcome, PacingError};
 use super::runtime::off_the_loop;
 use super::types::CallError;
 use super::wire::entry_id_in;
@@ -25,6 +26,9 @@ use tokio::time::Instant;
 /// Bytes of one piece: what one append may carry.
 const PIECE_BYTES: usize = 1 << 20;
 
+/// A piece is cut to the credit, but not below this size.
+const PIECE_BYTES_MIN: u64 = 64 << 10;
+
 /// A copy that was begun and makes no progress for this long is thrown away.
 const PATIENCE: Duration = Duration::from_secs(300);
 
@@ -33,6 +37,8 @@ const PATIENCE: Duration = Duration::from_secs(300);
 pub(super) enum SendError {
     #[error(transparent)]
     Call(#[from] CallError),
+    #[error(transparent)]
+    Pacing(#[from] PacingError),
     #[error("a snapshot's files: {0}")]
     Files(#[from] FilesError),
     #[error("reading a snapshot's files: {0}")]
@@ -46,13 +52,13 @@ pub(super) enum SendError {
 /// Sends the files below a snapshot's last entry, if there are any. True if the replica has them by
 /// now.
 ///
-/// `call` asks the replica, `pace` waits until so many bytes may go.
+/// `call` asks the replica.
 pub(super) async fn send<'a>(
     log: Log,
     upto: EntryId,
     next_offset: i64,
     call: impl Fn(Kind) -> BoxFuture<'a, Result<Kind, CallError>>,
-    pace: impl Fn(u64) -> BoxFuture<'a, ()>,
+    mut sender: CatchUpSender<'_>,
 ) -> Result<bool, SendError> {
     let looked = off_the_loop(move || log.outgoing(upto, next_offset)).await?;
     let Some(outgoing) = looked?.map(Arc::new) else {
@@ -70,8 +76,16 @@ pub(super) async fn send<'a>(
         }
         before = Some(want);
         let files = outgoing.clone();
-        let bytes = off_the_loop(move || files.piece(want, PIECE_BYTES)).await??;
-        pace(bytes.len() as u64).await;
+        let mut bytes = off_the_loop(move || files.piece(want, PIECE_BYTES)).await??;
+        let length = bytes.len() as u64;
+        sender.throttle(length).await?;
+        let CreditOutcome::Granted(credit) =
+            sender.credit(length.min(PIECE_BYTES_MIN), None).await?
+        else {
+            return Err(PacingError::NoSpace.into());
+        };
+        bytes.truncate(length.min(credit) as usize);
+        sender.spend(bytes.len() as u64);
         metrics::raft_files_sent(bytes.len());
         let piece = rpc::FilesPiece {
             last: Some(id_out(upto)),
@@ -173,7 +187,9 @@ impl Inbox {
         };
         begun.touched = Instant::now();
         metrics::raft_files_received(piece.bytes.len());
-        if let Err(error) = begun.files.take(at, &piece.bytes) {
+        // Without the flush, the page cache would hide from the catch-up window how busy the disk is.
+        let taken = begun.files.take(at, &piece.bytes);
+        if let Err(error) = taken.and_then(|()| begun.files.flush()) {
             *held = None;
             return Err(error.to_string());
         }

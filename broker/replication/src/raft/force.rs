@@ -178,9 +178,9 @@ mod tests {
     use super::super::codec::decode_membership;
     use super::super::exchange::Exchange;
     use super::super::group::{Group, GroupSpec, Links};
-    use super::super::network::Alone;
     use super::super::test_entries::Deaf;
     use super::super::throttle::Throttle;
+    use super::super::transport::Alone;
     use super::super::types::Timers;
     use super::super::types::unstamped;
     use super::*;

@@ -3,12 +3,14 @@
 use super::exchange::{Exchange, Registration};
 use super::handle::RaftHandle;
 use super::log_store::LogStore;
-use super::network::{Network, ServerMetricsCell, Transport};
+use super::network::Network;
+use super::progress::ReplicationProgress;
 use super::proposal::{Pending, ProposeError};
 use super::proposal_queue::ProposalQueue;
 use super::role::{OnRole, Role, RoleCell};
 use super::state_machine::{Apply, Machine, OwnerHandle, entry_id};
 use super::throttle::Throttle;
+use super::transport::Transport;
 use super::types::{DiskId, Proposal, Stamp, Timers, TypeConfig};
 use super::voter_cache::VoterCache;
 use futures_util::future::BoxFuture;
@@ -77,6 +79,7 @@ pub struct Group<A: Apply> {
     pub(super) raft: RaftHandle,
     pub(super) server_metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     pub(super) voter_cache: VoterCache,
+    pub(super) progress: Arc<ReplicationProgress>,
     pub(super) machine: Machine,
     pub(crate) proposals: Arc<ProposalQueue>,
     owner: OwnerHandle<A>,
@@ -120,10 +123,13 @@ impl<A: Apply> Group<A> {
         let store = LogStore::new(log.clone(), spec.stamp.clone(), role.clone()).map_err(on_log)?;
         let (machine, owner) = Machine::open(owner, log.clone(), role.clone()).map_err(on_log)?;
         let delays_commits = Arc::new(AtomicBool::new(spec.client_data));
-        let server_metrics = ServerMetricsCell::default();
+        let full_disks = spec.client_data.then(|| spec.links.exchange.full.clone());
+        let transport = Arc::downgrade(&spec.links.transport);
+        let progress = Arc::new(ReplicationProgress::new(transport, full_disks, log.clone()));
         let network = Network {
             replica: spec.replica,
-            server_metrics: server_metrics.clone(),
+            progress: progress.clone(),
+            uses_credit: spec.timers == Timers::None,
             delays_commits: delays_commits.clone(),
             key,
             generation: spec.generation,
@@ -135,7 +141,7 @@ impl<A: Apply> Group<A> {
         };
         let started = start_core(&spec, network, store, machine.clone()).await;
         let raft = RaftHandle::new(started.map_err(raft_error)?);
-        server_metrics.get_or_init(|| raft.server_metrics());
+        progress.start(raft.metrics());
         let exchange = spec.links.exchange.clone();
         let proposals = ProposalQueue::new(raft.clone(), log.clone(), exchange.scheduler.clone());
         let inbox = machine.inbox().clone();
@@ -152,6 +158,7 @@ impl<A: Apply> Group<A> {
             server_metrics: raft.server_metrics(),
             voter_cache: VoterCache::default(),
             raft,
+            progress,
             machine,
             proposals,
             owner,
@@ -281,6 +288,11 @@ impl<A: Apply> Group<A> {
     /// Consumers read from a follower: from now on, followers learn of each commit without delay.
     pub fn expect_follower_reads(&self) {
         self.delays_commits.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether this follower lacks committed entries that it has refused, or that wait for its credit.
+    pub fn is_catching_up(&self) -> bool {
+        self.last_entry().1 < self.exchange.deferred_index(&self.key)
     }
 
     /// Looks at the owner under the lock that applies entries: be quick.

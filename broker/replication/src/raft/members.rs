@@ -5,79 +5,27 @@
 //! Not here: who should be in it (`cluster`).
 
 use super::group::Group;
+use super::progress::{Members, ReplicationProgress};
 use super::proposal::{ProposeError, refused};
 use super::state_machine::Apply;
 use super::types::{DiskId, Membership, Payload, TypeConfig};
 use futures_util::future::BoxFuture;
 use logd_proto::collect::CollectBTree;
 use openraft::ChangeMembers;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::impls::BasicNode;
 use openraft::raft::Precondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A group's members as its leader has them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Members {
-    pub voters: BTreeSet<DiskId>,
-    pub learners: BTreeSet<DiskId>,
-    /// A change of voters is between its two halves, or its entry is not committed yet.
-    pub changing: bool,
-    /// The old and the new voters of a committed joint membership; otherwise empty.
-    pub joint: Vec<BTreeSet<DiskId>>,
-    /// The last entry of the leader's own log, and of each follower's as far as the leader knows.
-    pub last_index: u64,
-    /// The last entry that is applied here.
-    pub applied: u64,
-    /// One more than the index of the latest membership entry, committed or not; 0 for none.
-    pub named_at: u64,
-    pub matched: BTreeMap<DiskId, u64>,
-}
-
-impl Members {
-    /// As [`Members::named_at`]; 0 during a change, when another entry may take its place.
-    pub fn settled_at(&self) -> u64 {
-        if self.changing { 0 } else { self.named_at }
-    }
-
-    pub fn contains(&self, replica: DiskId) -> bool {
-        self.voters.contains(&replica) || self.learners.contains(&replica)
-    }
-
-    /// Entries that a replica is behind the leader.
-    pub fn lag(&self, replica: DiskId) -> u64 {
-        let matched = self.matched.get(&replica).copied().unwrap_or(0);
-        self.last_index.saturating_sub(matched)
-    }
-}
-
 impl<A: Apply> Group<A> {
     /// The members, and how far the followers are if this replica leads.
     pub fn members(&self) -> Members {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let stored = &metrics.membership_config;
-        let membership = stored.membership();
-        let applied = metrics.last_applied.as_ref().map(|id| id.index());
-        let replication = metrics.replication.iter().flatten();
-        let index = |id: &Option<super::types::LogId>| id.as_ref().map_or(0, |id| id.index());
-        let voter_sets = membership.get_joint_config();
-        let is_committed = stored.log_id().as_ref().map(|id| id.index()) <= applied;
-        Members {
-            voters: membership.voter_ids().collect(),
-            learners: membership.non_write_voter_ids().collect(),
-            changing: voter_sets.len() > 1 || !is_committed,
-            joint: match voter_sets.len() > 1 && is_committed {
-                true => voter_sets.clone(),
-                false => Vec::new(),
-            },
-            named_at: stored.log_id().as_ref().map_or(0, |id| id.index() + 1),
-            applied: applied.unwrap_or(0),
-            last_index: metrics.last_log_index.unwrap_or(0),
-            matched: replication.map(|(id, at)| (*id, index(at))).collect(),
-        }
+        self.progress.members()
+    }
+
+    pub fn progress(&self) -> &ReplicationProgress {
+        &self.progress
     }
 
     /// Returns whether this replica has applied the entry at `index` within `timeout`.

@@ -8,6 +8,7 @@
 //! (see `cluster`), and the bytes on disk (see `logd_storage`).
 
 mod candidacy;
+mod catch_up;
 mod codec;
 mod commit_delay;
 mod countdown;
@@ -26,6 +27,7 @@ mod mutants;
 mod network;
 mod parcels;
 mod pipeline;
+mod progress;
 mod proposal;
 mod proposal_queue;
 mod replay;
@@ -35,7 +37,9 @@ mod runtime;
 mod single_copy;
 mod snapshot_install;
 mod state_machine;
+mod sync_state;
 mod throttle;
+mod transport;
 mod types;
 mod vote;
 mod voter_cache;
@@ -52,6 +56,7 @@ mod suite_tests;
 #[cfg(test)]
 pub(crate) mod test_entries;
 
+pub use catch_up::{DiskLoad, ReceiverLimits};
 pub use codec::CodecError;
 pub use countdown::Countdown;
 pub use exchange::{Exchange, Room};
@@ -60,11 +65,10 @@ pub use group::{Group, GroupSpec, Links, OpenError};
 pub use lane::Lane;
 pub(crate) use leader_view::LeaderView;
 pub use leadership::Outlook;
-pub use members::Members;
 #[cfg(feature = "mutants")]
 pub use mutants::TieredMutant;
-pub use network::{Alone, Transport};
 pub use parcels::together_bytes_max;
+pub use progress::{Members, ReplicationProgress};
 pub use proposal::{Pending, ProposeError, Refusal};
 pub use replay::replay_local;
 pub use role::{OnRole, Role};
@@ -74,7 +78,9 @@ pub use runtime::{
 };
 pub use single_copy::Fence;
 pub use state_machine::{Apply, Committed};
+pub use sync_state::{CAUGHT_UP_WITHIN, SyncState};
 pub use throttle::Throttle;
+pub use transport::{Alone, CreditFuture, Transport};
 pub use types::{
     CallError, ControlKind, DiskId, EntryKind, Outcome, Proposal, Stamp, Timers, unstamped,
 };

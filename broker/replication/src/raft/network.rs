@@ -7,28 +7,31 @@
 //! A large entry's payload goes ahead of its append (see `parcels`).
 //! Not here: connections (whoever implements [`Transport`]).
 
+mod stream;
+
 use super::candidacy::Candidacy;
+use super::catch_up::{CatchUpSender, PacingError, ReplicaLink};
 use super::commit_delay::CommitDelay;
 use super::exchange::Exchange;
 use super::files::{self, SendError, Travelling};
-use super::lane::{Lane, LanePermit, LaneSelector};
+use super::lane::{LanePermit, LaneSelector};
 use super::parcels;
 use super::pipeline::{InFlightAppend, pipeline};
-use super::room::{FullDisks, NO_ROOM, id_of};
+use super::progress::ReplicationProgress;
+use super::room::{NO_HEADROOM, NO_ROOM, TOO_FAST};
 use super::throttle::Throttle;
+use super::transport::Transport;
 use super::types::{AppendResult, CallError, DiskId, LeaderId, LogId, RaftVote, TypeConfig};
-use super::wire::{self, AppendRange, WireError};
+use super::wire::{self, AppendRange, WireError, payload_bytes};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
-use futures_util::stream::{BoxStream, Stream, StreamExt};
+use futures_util::stream::{BoxStream, Stream, StreamExt, unfold};
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{self as rpc, GroupMessage};
 use logd_storage::{EntryId, Log, LogKey};
-use openraft::alias::{SnapshotOf, WatchReceiverOf};
-use openraft::async_runtime::watch::WatchReceiver;
+use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::impls::BasicNode;
-use openraft::metrics::RaftServerMetrics;
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest,
@@ -37,9 +40,10 @@ use openraft::raft::{
 use openraft::vote::RaftLeaderId;
 use std::future::Future;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use stream::AppendStream;
 use tokio::time::Instant;
 
 /// How long an append may take before it is sent again, to a peer that is there.
@@ -55,55 +59,8 @@ const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
 /// a try costs next to nothing.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
-/// One whose disk is full is sent a megabyte of records each time, for each group.
+/// Each try reads the log, so a peer that lacks disk space is tried less often.
 const TRY_FULL_AGAIN: Duration = Duration::from_secs(1);
-
-/// Carries messages to replicas on other brokers' disks.
-pub trait Transport: Send + Sync + 'static {
-    /// Sends a message and waits for its answer, at most `patience`. Messages that are `in_order` go out in
-    /// the order of these calls, not of the futures' polls.
-    fn call(
-        &self,
-        message: GroupMessage,
-        patience: Duration,
-    ) -> BoxFuture<'static, Result<Kind, CallError>>;
-
-    /// As [`Transport::call`], for a pipelined append. Order is kept only within a lane.
-    fn call_in_lane(
-        &self,
-        message: GroupMessage,
-        _lane: Lane,
-        timeout: Duration,
-    ) -> BoxFuture<'static, Result<Kind, CallError>> {
-        self.call(message, timeout)
-    }
-
-    /// The longest payload that goes with its append to this replica. Longer ones go ahead of it,
-    /// in pieces, which not every build understands.
-    fn together_bytes_max(&self, _to: DiskId) -> usize {
-        parcels::together_bytes_max(0)
-    }
-}
-
-/// A transport to nobody: for a broker that is alone, and for tests.
-#[derive(Debug, Clone, Copy)]
-pub struct Alone;
-
-impl Transport for Alone {
-    fn call(
-        &self,
-        message: GroupMessage,
-        _patience: Duration,
-    ) -> BoxFuture<'static, Result<Kind, CallError>> {
-        let why = "this broker has no connection to others".into();
-        let to = message.to;
-        Box::pin(std::future::ready(Err(CallError::Unreachable { to, why })))
-    }
-}
-
-/// Set once the group's core has started.
-pub(super) type ServerMetricsCell =
-    Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>>>;
 
 pub(super) struct Network {
     pub replica: DiskId,
@@ -114,27 +71,22 @@ pub(super) struct Network {
     pub exchange: Exchange,
     pub throttle: Throttle,
     pub log: Log,
-    pub server_metrics: ServerMetricsCell,
+    pub progress: Arc<ReplicationProgress>,
+    pub uses_credit: bool,
     pub delays_commits: Arc<AtomicBool>,
 }
 
 type Replies<'s> = BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>;
 
 pub(super) struct Peer {
-    topic_id: Bytes,
-    key: LogKey,
-    generation: u32,
+    link: ReplicaLink,
     from: DiskId,
-    to: DiskId,
-    transport: Arc<dyn Transport>,
     candidacy: Candidacy,
-    exchange: Exchange,
-    throttle: Throttle,
-    log: Log,
-    server_metrics: ServerMetricsCell,
     delays_commits: Arc<AtomicBool>,
     /// The last append took more than half of its deadline.
     is_late: AtomicBool,
+    /// The replica's disk has refused records. They need credit until the backlog is sent.
+    was_refused: AtomicBool,
     lanes: LaneSelector,
     sends_heartbeats: bool,
 }
@@ -144,17 +96,25 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: DiskId, _node: &BasicNode) -> Self::Network {
         Peer {
-            topic_id: Bytes::copy_from_slice(&self.key.topic),
-            key: self.key,
-            generation: self.generation,
+            link: ReplicaLink {
+                group: rpc::GroupId {
+                    topic_id: Bytes::copy_from_slice(&self.key.topic),
+                    partition: self.key.partition,
+                    generation: self.generation,
+                },
+                to: target,
+                uses_credit: self.uses_credit,
+                transport: self.transport.clone(),
+                throttle: self.throttle.clone(),
+                full_disks: self.exchange.full.clone(),
+                progress: self.progress.clone(),
+                log: self.log.clone(),
+                unthrottled_bytes: AtomicU64::new(0),
+                ended_for_snapshot: AtomicU64::new(0),
+            },
             from: self.replica,
-            to: target,
-            transport: self.transport.clone(),
             candidacy: self.candidacy.clone(),
-            exchange: self.exchange.clone(),
-            throttle: self.throttle.clone(),
-            log: self.log.clone(),
-            server_metrics: self.server_metrics.clone(),
+            was_refused: AtomicBool::new(false),
             delays_commits: self.delays_commits.clone(),
             is_late: AtomicBool::new(false),
             lanes: LaneSelector::default(),
@@ -173,65 +133,54 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 impl Peer {
     async fn call(&self, kind: Kind, patience: Duration) -> Result<Kind, RPCError<TypeConfig>> {
         let message = self.message(kind, false);
-        let answer = self.transport.call(message, patience).await;
+        let answer = self.link.transport.call(message, patience).await;
         answer.map_err(|error| self.failed(error))
     }
 
     /// As [`failed`]; remembers whose disk has no room.
     fn failed(&self, error: CallError) -> RPCError<TypeConfig> {
-        if matches!(&error, CallError::Refused { why, .. } if why == NO_ROOM) {
-            self.exchange.full.note(self.to);
+        if let CallError::Refused { why, .. } = &error
+            && [NO_ROOM, NO_HEADROOM, TOO_FAST].contains(&why.as_str())
+        {
+            self.was_refused.store(true, Ordering::Relaxed);
+            if why == NO_ROOM {
+                self.link.full_disks.note(self.link.to);
+            }
         }
         failed(error)
     }
 
     fn message(&self, kind: Kind, in_order: bool) -> GroupMessage {
         GroupMessage {
-            topic_id: self.topic_id.clone(),
-            partition: self.key.partition,
-            to: self.to,
+            topic_id: self.link.group.topic_id.clone(),
+            partition: self.link.group.partition,
+            to: self.link.to,
             kind: Some(kind),
             in_order,
-            generation: self.generation,
+            generation: self.link.group.generation,
         }
     }
 
-    fn is_voter(&self) -> bool {
-        let Some(metrics) = self.server_metrics.get() else {
-            return false;
-        };
-        let metrics = metrics.borrow_watched();
-        let configs = metrics.membership_config.membership().get_joint_config();
-        configs.iter().any(|voters| voters.contains(&self.to))
-    }
-
-    /// Waits until so many bytes may go: a replica that votes is never held back.
-    async fn pace(&self, bytes: u64) {
-        if bytes > 0 && !self.is_voter() {
-            self.throttle.take(bytes).await;
-        }
-    }
-
-    /// Prepares an append: waits until the rate allows its bytes, and sends a payload that is too
-    /// long ahead of it. `follows`: other appends go before it in the pipeline, so it is accepted if they
-    /// are.
-    async fn prepared(
+    fn encode(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-        follows: bool,
-    ) -> Result<Prepared, RPCError<TypeConfig>> {
-        if is_outdated(request.prev_log_id.as_ref(), self.log.bounds().purged) {
+    ) -> Result<rpc::AppendRequest, RPCError<TypeConfig>> {
+        if is_outdated(request.prev_log_id.as_ref(), self.link.log.bounds().purged) {
             let why =
                 io::Error::other("what follows has been purged: this replica needs a snapshot");
             return Err(RPCError::Network(NetworkError::new(&why)));
         }
-        let last = AppendRange::of(&request).last;
-        let mut request = wire::append_out(request).map_err(not_understood)?;
-        if !follows && self.has_entries_of_earlier_terms(&request).await? {
-            return Ok(Prepared::Answered(Ok(last)));
-        }
-        self.pace(payload_bytes(&request) as u64).await;
-        let together = self.transport.together_bytes_max(self.to);
+        wire::append_out(request).map_err(not_understood)
+    }
+
+    /// Sends a payload that is too long for its append ahead of it. `follows`: other appends go before it in the pipeline, so
+    /// it is accepted if they are.
+    async fn send_long_entry(
+        &self,
+        mut request: rpc::AppendRequest,
+        follows: bool,
+    ) -> Result<Prepared, RPCError<TypeConfig>> {
+        let together = self.link.transport.together_bytes_max(self.link.to);
         // A read of the log ends with the first long entry. So only the last one goes ahead, and a
         // peer keeps one at a time.
         let is_long = |e: &rpc::Entry| e.body.len() > together;
@@ -248,20 +197,6 @@ impl Peer {
             self.send_ahead(entry).await?;
         }
         Ok(Prepared::Whole(request))
-    }
-
-    /// A new leader finds the end of a follower's log by sending it old entries, again and again. Most of them are
-    /// there, which a probe shows without waiting behind records.
-    async fn has_entries_of_earlier_terms(
-        &self,
-        request: &rpc::AppendRequest,
-    ) -> Result<bool, RPCError<TypeConfig>> {
-        let term = request.vote.map_or(0, |vote| vote.term);
-        let Some(last) = request.entries.last().filter(|last| last.term < term) else {
-            return Ok(false);
-        };
-        let answer = self.probe(request, Some(id_of(last))).await?;
-        Ok(answer == Ok(Some(wire::id_in(id_of(last)))))
     }
 
     /// An append without entries tells whether the follower has `previous`, and whether this replica still leads,
@@ -312,7 +247,7 @@ impl Peer {
             return vote;
         }
         RaftVote {
-            leader_id: LeaderId::new(term, self.to),
+            leader_id: LeaderId::new(term, self.link.to),
             committed: false,
         }
     }
@@ -326,7 +261,7 @@ impl Peer {
         };
         let call = |kind| -> BoxFuture<'_, _> {
             let message = self.message(kind, false);
-            self.transport.call(message, APPEND_DEADLINE)
+            self.link.transport.call(message, APPEND_DEADLINE)
         };
         let sent = parcels::send(id, &payload, call).await;
         sent.map_err(|error| match error {
@@ -342,7 +277,7 @@ impl Peer {
         timeout: Duration,
     ) -> Result<AppendResult, RPCError<TypeConfig>> {
         let range = AppendRange::of(&request);
-        match self.prepared(request, false).await? {
+        match self.send_long_entry(self.encode(request)?, false).await? {
             Prepared::Whole(request) => {
                 self.appended(self.call(Kind::Append(request), timeout).await?, range)
             }
@@ -375,8 +310,11 @@ impl Peer {
         };
         let sent = Instant::now();
         let response = match &permit {
-            Some(permit) => self.transport.call_in_lane(message, permit.lane, deadline),
-            None => self.transport.call(message, deadline),
+            Some(permit) => self
+                .link
+                .transport
+                .call_in_lane(message, permit.lane, deadline),
+            None => self.link.transport.call(message, deadline),
         };
         let response = response.map(move |response| {
             drop(permit);
@@ -388,7 +326,7 @@ impl Peer {
     }
 
     fn unexpected(&self, answer: &Kind) -> RPCError<TypeConfig> {
-        let to = self.to;
+        let to = self.link.to;
         let why = format!("replica {to} answered {answer:?} to something else");
         RPCError::Network(NetworkError::new(&io::Error::other(why)))
     }
@@ -399,14 +337,6 @@ enum Prepared {
     Whole(rpc::AppendRequest),
     /// What the replica would answer.
     Answered(AppendResult),
-}
-
-/// Includes what was sent ahead: such an append must take the bulk lane, or the next entry's pieces could overtake it.
-fn payload_bytes(request: &rpc::AppendRequest) -> usize {
-    let entries = request.entries.iter();
-    entries
-        .map(|e| e.head.len() + e.body.len() + e.sent_ahead as usize)
-        .sum()
 }
 
 /// Whether an append follows an entry below the last purged one: the log cannot go on from there.
@@ -424,9 +354,17 @@ fn failed(error: CallError) -> RPCError<TypeConfig> {
     }
 }
 
+fn pacing_failed(error: PacingError) -> RPCError<TypeConfig> {
+    match error {
+        PacingError::Call(error) => failed(error),
+        PacingError::Purged => RPCError::Network(NetworkError::new(&error)),
+        _ => RPCError::Unreachable(Unreachable::new(&error)),
+    }
+}
+
 /// Between the tries of a replica that takes nothing.
-fn pauses(full: FullDisks, to: DiskId) -> impl Iterator<Item = Duration> {
-    std::iter::repeat_with(move || match full.has(to) {
+fn pauses(lacks_space: impl Fn() -> bool) -> impl Iterator<Item = Duration> {
+    std::iter::repeat_with(move || match lacks_space() {
         true => TRY_FULL_AGAIN,
         false => TRY_AGAIN,
     })
@@ -464,19 +402,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             return Box::pin(std::future::ready(Ok(replies)));
         }
         let input = CommitDelay::new(input, peer.delays_commits.clone());
-        let appends = input.enumerate().then(move |(nth, request)| async move {
-            let range = AppendRange::of(&request);
-            // An empty first request follows nothing, so it need not wait behind records.
-            let in_order = nth > 0 || !request.entries.is_empty();
-            let prepared = peer.prepared(request, nth > 0).await;
-            let permit = match &prepared {
-                Ok(Prepared::Whole(request)) if in_order => {
-                    let is_heavy = peer.log.is_heavy();
-                    Some(peer.lanes.acquire(payload_bytes(request), is_heavy).await)
-                }
-                _ => None,
-            };
-            peer.send_pipelined(range, prepared, permit)
+        let stream = Box::new(AppendStream::new(peer, input));
+        let appends = unfold(stream, |mut stream| async move {
+            Some((stream.send_next().await?, stream))
         });
         let replies: Replies<'s> = Box::pin(pipeline(appends));
         Box::pin(std::future::ready(Ok(replies)))
@@ -529,7 +457,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(pauses(self.exchange.full.clone(), self.to)))
+        let (progress, to) = (self.link.progress.clone(), self.link.to);
+        Some(Backoff::new(pauses(move || progress.lacks_space(to))))
     }
 }
 
@@ -549,13 +478,14 @@ impl Peer {
                 .map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
             let call = |kind| -> BoxFuture<'_, _> {
                 let message = self.message(kind, false);
-                self.transport.call(message, SNAPSHOT_DEADLINE)
+                self.link.transport.call(message, SNAPSHOT_DEADLINE)
             };
-            let pace = |bytes| -> BoxFuture<'_, ()> { Box::pin(self.pace(bytes)) };
-            let log = self.log.clone();
-            let sent = files::send(log, upto, travelling.next_offset, call, pace).await;
+            let sender = CatchUpSender::new(&self.link, vote.leader_id.term);
+            let log = self.link.log.clone();
+            let sent = files::send(log, upto, travelling.next_offset, call, sender).await;
             travelling.with_files = sent.map_err(|error| match error {
                 SendError::Call(error) => failed(error),
+                SendError::Pacing(error) => pacing_failed(error),
                 other => RPCError::Network(NetworkError::new(&other)),
             })?;
             snapshot.snapshot = travelling.encode();
@@ -609,6 +539,7 @@ fn as_streaming(error: RPCError<TypeConfig>) -> StreamingError<TypeConfig> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::room::FullDisks;
     use super::super::types::log_id;
     use super::*;
 
@@ -640,7 +571,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_has_no_room_is_sent_records_less_often_until_it_may_have_some() {
         let full = FullDisks::default();
-        let mut pauses = pauses(full.clone(), 7);
+        let mut pauses = pauses(|| full.has(7));
         assert_eq!(pauses.next(), Some(TRY_AGAIN));
         full.note(7);
         assert_eq!(pauses.next(), Some(TRY_FULL_AGAIN));

@@ -26,6 +26,8 @@ fn is_window_open(appends: usize, bytes: usize) -> bool {
 pub(super) struct InFlightAppend<F: Future> {
     last: Option<LogId>,
     bytes: usize,
+    /// A later append has the rest of the same request, and reports the success of both.
+    is_continued: bool,
     response: MaybeDone<F>,
 }
 
@@ -34,7 +36,15 @@ impl<F: Future> InFlightAppend<F> {
         Self {
             last,
             bytes,
+            is_continued: false,
             response: maybe_done(response),
+        }
+    }
+
+    pub fn continued(self, is_continued: bool) -> Self {
+        Self {
+            is_continued,
+            ..self
         }
     }
 }
@@ -80,7 +90,13 @@ where
         let response = Pin::new(&mut oldest.response).take_output();
         if matches!(&response, Some(Ok(Ok(matched))) if *matched == oldest.last) {
             bytes -= oldest.bytes;
-            in_flight.pop_front();
+            if in_flight
+                .pop_front()
+                .is_some_and(|append| append.is_continued)
+            {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
         } else {
             appends = None;
             in_flight.clear();

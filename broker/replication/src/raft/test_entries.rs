@@ -2,9 +2,9 @@
 
 use super::exchange::Exchange;
 use super::group::{Group, GroupSpec, Links};
-use super::network::Alone;
 use super::state_machine::{Apply, Committed};
 use super::throttle::Throttle;
+use super::transport::Alone;
 use super::types::{DiskId, Timers, unstamped};
 use bytes::Bytes;
 use logd_proto::rpc::v1::{GroupMessage, group_message};

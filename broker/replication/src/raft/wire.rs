@@ -177,6 +177,15 @@ pub(super) fn appended_out(result: AppendResult) -> rpc::AppendResponse {
     }
 }
 
+/// Includes what was sent ahead: such an append must take the bulk lane, or the next entry's pieces could overtake it.
+pub(super) fn payload_bytes(request: &rpc::AppendRequest) -> usize {
+    request.entries.iter().map(entry_bytes).sum()
+}
+
+pub(super) fn entry_bytes(entry: &rpc::Entry) -> usize {
+    entry.head.len() + entry.body.len() + entry.sent_ahead.min(u32::MAX.into()) as usize
+}
+
 /// The entries of an append request. Its response does not repeat them.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AppendRange {

@@ -4,10 +4,10 @@
 use super::{TIMEOUT, disk_at, open_spec, spec};
 use crate::config::topic::{TopicConfig, TopicDefaults};
 use crate::partition::{Partition, PartitionSpec, PeerLeases};
-use crate::raft::{CallError, DiskId, Exchange, Links, Throttle, Transport};
+use crate::raft::{CallError, CreditFuture, DiskId, Exchange, Links, Throttle, Transport};
 use futures_util::future::BoxFuture;
-use logd_proto::rpc::v1::GroupMessage;
 use logd_proto::rpc::v1::group_message::Kind;
+use logd_proto::rpc::v1::{CreditRequest, GroupMessage};
 use logd_storage::Disk;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -55,6 +55,21 @@ impl PeerLeases for Wires {
 struct Line(Arc<Wires>);
 
 impl Transport for Line {
+    fn request_credit(
+        &self,
+        to: DiskId,
+        request: CreditRequest,
+        _: Duration,
+    ) -> Option<CreditFuture> {
+        let open = self.0.exchanges.read().get(&to).cloned();
+        let reachable = open.filter(|_| !self.0.cut.read().contains(&to));
+        let response = reachable.map(|exchange| exchange.grant_credit(1, request));
+        let why = "it is cut off".to_owned();
+        Some(Box::pin(async move {
+            Ok(response.ok_or(CallError::Unreachable { to, why })?.await)
+        }))
+    }
+
     fn call(
         &self,
         message: GroupMessage,

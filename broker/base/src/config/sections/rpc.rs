@@ -20,8 +20,8 @@ settings! {
     /// Address advertised to other brokers; empty: the bound address.
     advertise: String = "" => (advertise: Option<(String, u16)> = advertise);
 
-    /// Replication throttle: total bytes per second sent to new replicas (Raft learners); 0:
-    /// unlimited.
+    /// Replication throttle: total bytes per second sent to new replicas (Raft learners), in addition to
+    /// what their partitions receive meanwhile; 0: unlimited.
     learner_bytes_per_second: u64 = 100 << 20, dynamic;
 
     /// Mutual TLS (mTLS) on the inter-broker listener, for brokers and operators. on: required;

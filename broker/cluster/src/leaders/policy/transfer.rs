@@ -5,9 +5,6 @@ use crate::metadata::state::ClusterState;
 use logd_replication::peers::PeerHealth;
 use logd_replication::raft::{DiskId, Members};
 
-/// A replica within this many entries of the leader has caught up: it may be promoted, or lead.
-pub(crate) const LAG_MAX: u64 = 100;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransferReason {
     /// The leader's disk is slow, full or stalled, or the leader commits nothing.
@@ -42,11 +39,11 @@ pub fn preferred_transferee(
     let preferred = *assigned.first()?;
     let disk = state.brokers.get(&preferred)?.replica;
     let members = (state.takes_more(preferred) && is_eligible(disk)).then(members)?;
-    (members.voters.contains(&disk) && !members.changing && members.lag(disk) <= LAG_MAX)
+    (members.voters.contains(&disk) && !members.changing && members.is_caught_up(disk))
         .then_some(disk)
 }
 
-/// If the broker `leader` is draining or leaving: the first assigned replica that is active, alive and caught up.
+/// If the broker `leader` is draining or leaving: the first assigned voter that is active, alive and caught up.
 pub fn drain_transferee(
     state: &ClusterState,
     leader: i32,
@@ -59,7 +56,9 @@ pub fn drain_transferee(
     }
     let is_active = |disk: &DiskId| state.node_of(*disk).is_some_and(|n| state.takes_more(n));
     let mut active = assigned.iter().copied().filter(is_active);
-    active.find(|disk| is_alive(*disk) && members.lag(*disk) <= LAG_MAX)
+    active.find(|disk| {
+        is_alive(*disk) && members.voters.contains(disk) && members.is_caught_up(*disk)
+    })
 }
 
 pub fn least_lagging_voter(
@@ -74,6 +73,7 @@ pub fn least_lagging_voter(
 mod tests {
     use super::*;
     use crate::metadata::targets::tests::cluster;
+    use logd_replication::raft::SyncState;
 
     #[test]
     fn a_leader_that_must_go_accepts_a_less_healthy_transferee() {
@@ -99,10 +99,10 @@ mod tests {
         let members = Members {
             voters: disks.into(),
             last_index: 500,
-            matched: [
-                (leader, 500),
-                (lagging, 499 - LAG_MAX),
-                (current, 500 - LAG_MAX),
+            matched: [(leader, 500), (lagging, 10), (current, 20)].into(),
+            sync: [
+                (lagging, SyncState::Lagging),
+                (current, SyncState::CaughtUp),
             ]
             .into(),
             ..Members::default()

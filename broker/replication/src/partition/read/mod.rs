@@ -193,14 +193,14 @@ impl LogReader {
     }
 
     /// Checks that this replica may serve a consumer that was sent to it: it knows the client's epoch, reaches a
-    /// leader, and lacks nothing that it once had. One that is cut off sends its clients back to the leader.
+    /// leader, and lacks nothing that it once had. One that is cut off or catching up sends its clients back to the leader.
     fn check_follower(&self, found: i32) -> Result<(), ReadError> {
         let leadership = self.replica.leadership();
         fence(found, leadership.epoch)?;
         let raft = &self.replica.raft;
         let leader = raft.outlook().leader.filter(|l| *l != self.replica.id);
         let is_connected = leader.is_some_and(|l| self.lease.reaches(l)) && raft.hears_leader();
-        if !is_connected || self.replica.misses_entries() {
+        if !is_connected || raft.is_catching_up() || self.replica.misses_entries() {
             return Err(ReadError::NotLeader {
                 leader: leadership.leader,
                 epoch: leadership.epoch,

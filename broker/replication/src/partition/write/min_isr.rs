@@ -11,9 +11,6 @@ use logd_storage::Log;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// A follower is in sync if it is at most this many entries behind. Leaders announce their ISR by the same limit.
-const LAG_MAX: u64 = 1_000;
-
 /// A follower usually has the batch moments after the majority, or not for a while: the poll interval grows.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
@@ -36,9 +33,10 @@ impl LogWriter {
     }
 
     fn isr_size(&self, members: &Members) -> usize {
-        let is_in_sync =
-            |voter: &&u64| self.lease.reaches(**voter) && members.lag(**voter) <= LAG_MAX;
-        members.voters.iter().filter(is_in_sync).count()
+        members
+            .isr()
+            .filter(|voter| self.lease.reaches(*voter))
+            .count()
     }
 
     /// While set, a leader that is the only voter after a failover rejects every write.

@@ -1,0 +1,300 @@
+//! A group's members, and how far its leader has replicated to each.
+
+use super::room::FullDisks;
+use super::sync_state::{FollowerSample, SyncState, SyncTracker};
+use super::transport::Transport;
+use super::types::{DiskId, TypeConfig};
+use logd_storage::{Log, SegmentInfo};
+use openraft::RaftMetrics;
+use openraft::alias::WatchReceiverOf;
+use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{OnceLock, Weak};
+use tokio::time::Instant;
+
+/// A group's members as its leader has them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Members {
+    pub voters: BTreeSet<DiskId>,
+    pub learners: BTreeSet<DiskId>,
+    /// A change of voters is between its two halves, or its entry is not committed yet.
+    pub changing: bool,
+    /// The old and the new voters of a committed joint membership; otherwise empty.
+    pub joint: Vec<BTreeSet<DiskId>>,
+    /// The last entry of the leader's own log, and of each follower's as far as the leader knows.
+    pub last_index: u64,
+    /// The last entry that is applied here.
+    pub applied: u64,
+    /// One more than the index of the latest membership entry, committed or not; 0 for none.
+    pub named_at: u64,
+    pub matched: BTreeMap<DiskId, u64>,
+    /// The state of each member, this one included. Empty unless this replica leads.
+    pub sync: BTreeMap<DiskId, SyncState>,
+}
+
+impl Members {
+    fn of(metrics: &RaftMetrics<TypeConfig>) -> Self {
+        let stored = &metrics.membership_config;
+        let membership = stored.membership();
+        let applied = metrics.last_applied.as_ref().map(|id| id.index());
+        let replication = metrics.replication.iter().flatten();
+        let index = |id: &Option<super::types::LogId>| id.as_ref().map_or(0, |id| id.index());
+        let voter_sets = membership.get_joint_config();
+        let is_committed = stored.log_id().as_ref().map(|id| id.index()) <= applied;
+        Members {
+            voters: membership.voter_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
+            changing: voter_sets.len() > 1 || !is_committed,
+            joint: match voter_sets.len() > 1 && is_committed {
+                true => voter_sets.clone(),
+                false => Vec::new(),
+            },
+            named_at: stored.log_id().as_ref().map_or(0, |id| id.index() + 1),
+            applied: applied.unwrap_or(0),
+            last_index: metrics.last_log_index.unwrap_or(0),
+            matched: replication.map(|(id, at)| (*id, index(at))).collect(),
+            sync: BTreeMap::new(),
+        }
+    }
+
+    /// As [`Members::named_at`]; 0 during a change, when another entry may take its place.
+    pub fn settled_at(&self) -> u64 {
+        if self.changing { 0 } else { self.named_at }
+    }
+
+    pub fn contains(&self, replica: DiskId) -> bool {
+        self.voters.contains(&replica) || self.learners.contains(&replica)
+    }
+
+    /// Whether a member has what was committed a moment ago.
+    pub fn is_caught_up(&self, replica: DiskId) -> bool {
+        self.sync.get(&replica) == Some(&SyncState::CaughtUp)
+    }
+
+    /// Whether a member has caught up, and has neither disconnected nor lagged for long since.
+    pub fn is_in_sync(&self, replica: DiskId) -> bool {
+        self.sync.get(&replica) > Some(&SyncState::OutOfSync)
+    }
+
+    /// The voters that are in sync.
+    pub fn isr(&self) -> impl Iterator<Item = DiskId> {
+        self.voters
+            .iter()
+            .copied()
+            .filter(|voter| self.is_in_sync(*voter))
+    }
+
+    /// Entries that a replica is behind the leader.
+    pub fn lag(&self, replica: DiskId) -> u64 {
+        let matched = self.matched.get(&replica).copied().unwrap_or(0);
+        self.last_index.saturating_sub(matched)
+    }
+}
+
+/// What the replication task reports about a member that is catching up.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct CopyState {
+    /// The member's broker has refused the last request for credit, for lack of disk space.
+    pub lacks_space: bool,
+    /// The part of a snapshot's files that was sent. The matched index does not show it.
+    pub file_bytes_sent: u64,
+}
+
+struct FollowerProgress {
+    disk: DiskId,
+    sync: SyncTracker,
+    copy: CopyState,
+}
+
+#[derive(Default)]
+struct TermProgress {
+    term: Option<u64>,
+    followers: Vec<FollowerProgress>,
+}
+
+/// Shared by a group and its replication tasks.
+pub struct ReplicationProgress {
+    /// Set once the group's core has started.
+    metrics: OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>,
+    /// Weak, because the transport reaches the groups through its request handlers.
+    transport: Weak<dyn Transport>,
+    /// `None` for a group whose entries a full disk still takes.
+    full_disks: Option<FullDisks>,
+    log: Log,
+    /// Locked before the metrics, so that samples are applied in order.
+    current: Mutex<TermProgress>,
+}
+
+impl ReplicationProgress {
+    pub(super) fn new(
+        transport: Weak<dyn Transport>,
+        full_disks: Option<FullDisks>,
+        log: Log,
+    ) -> Self {
+        Self {
+            metrics: OnceLock::new(),
+            transport,
+            full_disks,
+            log,
+            current: Mutex::default(),
+        }
+    }
+
+    pub(super) fn start(&self, metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>) {
+        self.metrics.get_or_init(|| metrics);
+    }
+
+    /// Also samples the followers. Under traffic, one is seen to catch up only if two calls are less than
+    /// [`super::CAUGHT_UP_WITHIN`] apart.
+    pub(super) fn members(&self) -> Members {
+        let Some(metrics) = self.metrics.get() else {
+            return Members::default();
+        };
+        let transport = self.transport.upgrade();
+        let mut current = self.current.lock();
+        let metrics = metrics.borrow_watched();
+        let mut members = Members::of(&metrics);
+        let Some(replication) = &metrics.replication else {
+            return members;
+        };
+        let (term, now) = (metrics.current_term, Instant::now());
+        let is_new_term = current.term.replace(term) != Some(term);
+        let followers = &mut current.followers;
+        followers.retain(|follower| !is_new_term && members.contains(follower.disk));
+        // A leader knows the commit index only once it has committed an entry of its own term.
+        let committed = metrics
+            .local_committed
+            .filter(|id| id.committed_leader_id().term == term);
+        let commit_index = committed.map_or(members.last_index, |id| id.index());
+        members.sync.insert(metrics.id, SyncState::CaughtUp);
+        for (&disk, matched) in replication.iter().filter(|(disk, _)| **disk != metrics.id) {
+            let matched = matched.map(|id| id.index());
+            let refuses = matched < Some(commit_index) && self.is_full(disk);
+            let connection = transport
+                .as_ref()
+                .filter(|_| !refuses)
+                .and_then(|t| t.connection(disk));
+            let sample = FollowerSample {
+                commit_index,
+                matched,
+                connection,
+            };
+            let at = followers
+                .iter()
+                .position(|f| f.disk == disk)
+                .unwrap_or_else(|| {
+                    let initial = match is_new_term && members.voters.contains(&disk) {
+                        true => SyncState::Inherited,
+                        false => SyncState::OutOfSync,
+                    };
+                    let (sync, copy) = (SyncTracker::new(initial, sample), CopyState::default());
+                    followers.push(FollowerProgress { disk, sync, copy });
+                    followers.len() - 1
+                });
+            let state = followers[at].sync.update(sample, now);
+            if state == SyncState::CaughtUp {
+                followers[at].copy = CopyState::default();
+            }
+            members.sync.insert(disk, state);
+        }
+        members
+    }
+
+    /// Tells a new leader its predecessor's ISR. Until then it assumes that every connected voter was in sync.
+    pub fn inherit_isr(&self, isr: &[DiskId]) {
+        self.members();
+        for follower in &mut self.current.lock().followers {
+            if !isr.contains(&follower.disk) {
+                follower.sync.disinherit();
+            }
+        }
+    }
+
+    /// Estimates the bytes that a disk lacks of this log, without I/O. It need not be a member yet.
+    pub fn remaining_bytes(&self, members: &Members, disk: DiskId) -> u64 {
+        let matched = members.matched.get(&disk).copied().unwrap_or(0);
+        let lacking = bytes_after(&self.log.segments(), self.log.bounds().first_index, matched);
+        lacking.saturating_sub(self.with_copy(disk, |copy| copy.file_bytes_sent))
+    }
+
+    /// Whether the copy to a member waits for disk space.
+    pub fn lacks_space(&self, disk: DiskId) -> bool {
+        self.is_full(disk) || self.with_copy(disk, |copy| copy.lacks_space)
+    }
+
+    pub(super) fn is_full(&self, disk: DiskId) -> bool {
+        self.full_disks.as_ref().is_some_and(|full| full.has(disk))
+    }
+
+    pub(super) fn with_copy<T>(&self, disk: DiskId, f: impl FnOnce(&mut CopyState) -> T) -> T {
+        match self
+            .current
+            .lock()
+            .followers
+            .iter_mut()
+            .find(|f| f.disk == disk)
+        {
+            Some(follower) => f(&mut follower.copy),
+            None => f(&mut CopyState::default()),
+        }
+    }
+
+    /// Whether this replica still replicates to `disk` as the leader of `term`.
+    pub(super) fn replicates_to(&self, disk: DiskId, term: u64) -> bool {
+        self.metrics.get().is_some_and(|metrics| {
+            let metrics = metrics.borrow_watched();
+            let is_member = metrics
+                .replication
+                .as_ref()
+                .is_some_and(|all| all.contains_key(&disk));
+            metrics.running_state.is_ok()
+                && metrics.state.is_leader()
+                && metrics.current_term == term
+                && is_member
+        })
+    }
+
+    /// The last index of the snapshot, up to which openraft purges the log.
+    pub(super) fn snapshot_index(&self) -> Option<u64> {
+        Some(self.metrics.get()?.borrow_watched().snapshot?.index())
+    }
+}
+
+/// Assumes that the entries of one segment are equally large. A replica below `first_index` gets a snapshot, with all segments.
+fn bytes_after(segments: &[SegmentInfo], first_index: u64, matched: u64) -> u64 {
+    if matched + 1 < first_index {
+        return segments.iter().map(|segment| segment.bytes).sum();
+    }
+    let (mut previous, mut bytes) = (first_index.saturating_sub(1), 0);
+    for segment in segments {
+        let entries = segment.last.index.saturating_sub(previous).max(1);
+        let lacking = segment.last.index.saturating_sub(matched).min(entries);
+        bytes += segment.bytes.saturating_mul(lacking) / entries;
+        previous = segment.last.index;
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_storage::EntryId;
+
+    #[test]
+    fn remaining_bytes_are_interpolated_within_a_segment() {
+        let segments = [(100, 7), (110, 1_000), (120, 50)].map(|(index, bytes)| SegmentInfo {
+            base_offset: 0,
+            last: EntryId { term: 1, index },
+            next_offset: 0,
+            bytes,
+            max_timestamp: -1,
+            first_timestamp: -1,
+            sealed: true,
+            clean: false,
+        });
+        let remaining =
+            [99, 100, 104, 118, 120].map(|matched| bytes_after(&segments, 101, matched));
+        assert_eq!(remaining, [1_057, 1_050, 650, 10, 0]);
+    }
+}
