@@ -10,6 +10,7 @@
 mod cli;
 
 mod completion;
+mod copies;
 mod failover;
 mod interrupt;
 mod usage;

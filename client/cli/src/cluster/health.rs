@@ -14,6 +14,7 @@ use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use crate::backup::health::RemoteHealth;
+use crate::copies::{self, BlockedCopy, CopyStatus};
 use crate::disk_alarms::{self, DiskAlarms};
 use crate::failover::{self, FailoverReplica};
 use crate::mirror::health::MirrorHealth;
@@ -69,6 +70,8 @@ struct Health {
     leaderless: Vec<Named>,
     under_replicated: Vec<Named>,
     failed: Vec<Failed>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    blocked_copies: Vec<BlockedCopy>,
     /// Partitions that have writes waiting and commit none.
     stalled: Vec<Named>,
     /// Partitions that run on a single copy, or cannot fail over.
@@ -113,6 +116,7 @@ impl From<api::HealthResponse> for Health {
             leaderless: named(told.leaderless),
             under_replicated: named(told.under_replicated),
             failed: failed.collect(),
+            blocked_copies: Vec::new(),
             stalled: stalled.collect(),
             failovers: Vec::new(),
             moving: told.moving,
@@ -278,6 +282,9 @@ impl Shown for Health {
             moving => format!("{} under way", count(moving.into(), "move")),
         };
         row("moves", false, moves);
+        for copy in &self.blocked_copies {
+            row("catch-up", true, copy.summary());
+        }
         for (check, offline) in [("copies", false), ("failover", true)] {
             let all = self.failovers.iter();
             let mut replicas = all.filter(|r| r.offline_reason.is_some() == offline);
@@ -301,6 +308,15 @@ impl Shown for Health {
 
 async fn look(context: &Context, operator: &mut Operator) -> Result<Health, Failure> {
     let mut health = Health::from(operator.health().await?);
+    if !health.under_replicated.is_empty()
+        && let Some(status) = CopyStatus::fetch(operator).await
+    {
+        health.blocked_copies = status.blocked();
+        // Dead brokers have a row of their own.
+        health
+            .blocked_copies
+            .retain(|copy| !health.dead_brokers.contains(&copy.node));
+    }
     if !health.healthy {
         health.failovers = failover::list(operator, None).await;
     }
@@ -339,7 +355,13 @@ async fn wait(context: &Context, operator: &mut Operator, watch: bool) -> Result
         if watch && last.as_ref() != Some(&health) {
             context.out.show(&health)?;
         }
-        let summary = health.summary();
+        let mut summary = health.summary();
+        if !health.under_replicated.is_empty() {
+            summary = copies::with_progress(operator, summary, |node| {
+                !health.dead_brokers.contains(&node)
+            })
+            .await;
+        }
         let healthy = health.healthy;
         last = Some(health);
         match healthy {
@@ -376,6 +398,7 @@ mod tests {
 
     fn well() -> Health {
         Health {
+            blocked_copies: Vec::new(),
             healthy: true,
             metadata_leaderless: false,
             metadata_voters_missing: 0,

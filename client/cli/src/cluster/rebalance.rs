@@ -11,6 +11,7 @@ use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use super::balance::{BalancerStatus, Forecast};
+use crate::copies::CopyStatus;
 use crate::operator::Operator;
 
 #[derive(Clone, Copy, Debug, Subcommand)]
@@ -199,6 +200,8 @@ struct Status {
     balancer: BalancerStatus,
     #[serde(flatten)]
     running: Moves,
+    /// `None` if the broker does not report it.
+    catch_up: Option<CopyStatus>,
 }
 
 impl Status {
@@ -212,7 +215,11 @@ impl Status {
             refused: String::new(),
         });
         let running = Moves::new(Operation::Run, moves.collect(), None);
-        Status { balancer, running }
+        Status {
+            balancer,
+            running,
+            catch_up: None,
+        }
     }
 }
 
@@ -222,7 +229,11 @@ impl Shown for Status {
             true => "no reassignments are in progress\n".to_owned(),
             false => self.running.table(),
         };
-        format!("{running}\n{}", self.balancer.table())
+        let copies = self
+            .catch_up
+            .as_ref()
+            .map_or(String::new(), CopyStatus::table);
+        format!("{running}\n{}{copies}", self.balancer.table())
     }
 
     fn alarm(&self) -> Option<&'static str> {
@@ -237,7 +248,17 @@ async fn status(context: &Context, operator: &mut Operator) -> Result<Exit, Fail
     });
     let balancer = asked.await?.into();
     let partitions = operator.partitions(None).await?.partitions;
-    context.out.show(&Status::new(balancer, partitions))?;
+    let mut status = Status::new(balancer, partitions);
+    status.catch_up = CopyStatus::fetch(operator).await;
+    context.out.show(&status)?;
+    let unknown = || Some("the broker did not report the remaining bytes".to_owned());
+    if let Some(caveat) = status
+        .catch_up
+        .as_ref()
+        .map_or_else(unknown, CopyStatus::caveat)
+    {
+        context.out.warn(&caveat);
+    }
     Ok(Exit::Done)
 }
 

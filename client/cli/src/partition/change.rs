@@ -14,6 +14,7 @@ use serde::Serialize;
 use tonic::Code;
 
 use super::show::find;
+use crate::copies;
 use crate::operator::Operator;
 use crate::watch::{Step, until_over};
 
@@ -140,7 +141,14 @@ pub(super) async fn begin_move(
     let what = format!("move of {name}");
     let over = until_over(context.out, &what, limit, async || {
         let told = operator.partitions(Some(&name.topic)).await?;
-        Ok(progress(&name, &find(told, &name)?))
+        let partition = find(told, &name)?;
+        let Step::Going(line) = progress(&name, &partition) else {
+            return Ok(Step::Over(()));
+        };
+        let is_target = |node| partition.target.contains(&node);
+        Ok(Step::Going(
+            copies::with_progress(operator, line, is_target).await,
+        ))
     });
     over.await?;
     show(context, &name, "moved")
