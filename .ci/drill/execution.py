@@ -21,7 +21,7 @@ BYTES_PER_BROKER = RECORD_BYTES * len(TOPICS) * REPLICAS / len(RACKS)
 # The WAL, partly trimmed segments and the file system take the rest of half a disk.
 RETAINED_FRACTION = 0.33
 # This is a constant, so that all builds get the same load. The report has the measured value.
-NOMINAL_AMPLIFICATION = 2.0
+NOMINAL_AMPLIFICATION = 2.35
 WARM_UP_SECONDS, BASELINE_SECONDS = 5, 20
 
 
