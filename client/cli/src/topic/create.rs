@@ -95,6 +95,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     for name in &options.names {
         match create(&admin, name, &options).await {
             Ok(created) => {
+                if created.status == "created" {
+                    super::leaderless::warn(context, &admin, name, 0).await;
+                }
                 tally.done();
                 all.push(created);
             }

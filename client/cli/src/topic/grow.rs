@@ -8,7 +8,6 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::lookup;
 use logctl_common::output::{Shown, Table, count};
-use logd_client_core::PartitionInfo;
 use serde::Serialize;
 
 use crate::interrupt::Interruptible;
@@ -82,12 +81,8 @@ async fn grow(context: &Context, options: &Options) -> Result<Grown, Failure> {
     if total > now {
         let added = admin.add_partitions(&info.name, total, options.dry_run);
         added.await?;
-        // The request also succeeds if its wait for leaders timed out. The partitions exist, so a failed check is no failure.
-        if !options.dry_run
-            && let Ok(after) = admin.describe_topic(&info.name).await
-            && let Some(warning) = offline_warning(&info.name, &after.partitions, now)
-        {
-            context.out.warn(&warning);
+        if !options.dry_run {
+            super::leaderless::warn(context, &admin, &info.name, now).await;
         }
     }
     Ok(Grown {
@@ -99,17 +94,6 @@ async fn grow(context: &Context, options: &Options) -> Result<Grown, Failure> {
             (true, true) => "valid",
             (true, false) => "added",
         },
-    })
-}
-
-fn offline_warning(name: &str, partitions: &[PartitionInfo], first_added: i32) -> Option<String> {
-    let added = partitions.iter().filter(|p| p.index >= first_added);
-    let offline = added.filter(|p| p.leader.is_none()).count();
-    (offline > 0).then(|| {
-        format!(
-            "{} cannot take writes until a leader is elected; see `logctl topic describe {name}`",
-            count(offline as u64, "new partition")
-        )
     })
 }
 
@@ -131,21 +115,6 @@ fn total(name: &str, now: i32, to: Option<i32>, add: Option<i32>) -> Result<i32,
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_added_partitions_without_a_leader_cause_a_warning() {
-        let partitions =
-            [(0, None), (1, None), (2, Some(1))].map(|(index, leader)| PartitionInfo {
-                index,
-                leader,
-                leader_epoch: 0,
-                replicas: vec![1, 2],
-                in_sync: Vec::new(),
-            });
-        let warning = offline_warning("t", &partitions, 1).unwrap();
-        assert!(warning.starts_with("1 new partition cannot"), "{warning}");
-        assert_eq!(offline_warning("t", &partitions, 2), None);
-    }
 
     #[test]
     fn a_topic_only_grows() {

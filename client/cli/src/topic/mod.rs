@@ -4,6 +4,7 @@ mod alter;
 mod create;
 mod delete;
 mod grow;
+mod leaderless;
 mod offsets;
 mod replication;
 mod show;
