@@ -1,5 +1,5 @@
 //! What the leader of the metadata group does: it chooses the voters, raises the feature level, binds brokers
-//! to their certificates, decommissions brokers, and balances load.
+//! to their certificates, and balances load. Decommissioning and repairs are in `placement_controller`.
 //!
 //! Unlike Kafka's controller, it elects no partition leaders: each partition's Raft group does (`leaders`). It
 //! arbitrates the failovers of two-replica partitions merely by ordering their commands
@@ -11,13 +11,11 @@ use super::balance::reports::LoadPlanError;
 use super::leaders::policy::transfer::least_lagging_voter;
 use super::leaders::table::LeaderTable;
 use super::liveness::BrokerLiveness;
-use super::load::monitor::LoadMonitor;
-use super::metadata::command::{Answer, BrokerInfo, Command, Duty, Move};
+use super::metadata::command::{Answer, BrokerInfo, Command, Duty};
 use super::metadata::features::Told;
 use super::metadata::level::FeatureLevel;
 use super::metadata::state::ClusterState;
 use super::metadata_client::{MetadataClient, propose_locally};
-use super::reassignment::rebalance;
 use super::reassignment::voters::{
     Step, leave_joint, metadata_voters, missing_metadata_voters, next_step, spread_over_racks,
 };
@@ -26,7 +24,7 @@ use logd_base::metrics;
 use logd_proto::collect::CollectBTree;
 use logd_replication::partition::Registry;
 use logd_replication::peers::{FailureDetector, PeerState};
-use logd_replication::raft::{DiskId, Members, ProposeError};
+use logd_replication::raft::{DiskId, Members};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,15 +38,12 @@ const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Short, because the same task maintains the quorum, and soon tries again.
 const BIND_TIMEOUT: Duration = Duration::from_secs(1);
 
-const DECOMMISSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
 const BALANCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs on every broker, and acts while that broker leads the metadata group.
 pub struct Controller {
     pub(super) metadata: Arc<MetadataClient>,
     pub(super) liveness: Arc<BrokerLiveness>,
-    pub(super) load: Arc<LoadMonitor>,
     pub(super) balancer: Arc<LoadBalancer>,
     pub(super) leaders: Arc<LeaderTable>,
     pub(super) detector: FailureDetector,
@@ -236,82 +231,6 @@ impl Controller {
         }
     }
 
-    /// Decommissions leaving brokers, while this broker is the controller. One is unregistered only when all
-    /// its replicas are elsewhere, and it no longer votes on metadata.
-    pub(super) async fn decommission_brokers(self: Arc<Self>) {
-        let mut view = self.metadata.watch();
-        loop {
-            let state = view.borrow_and_update().clone();
-            let leaving = state.duties.iter().filter(|(_, d)| **d == Duty::Leaving);
-            for node in leaving.map(|(node, _)| *node) {
-                if !self.metadata.is_controller() {
-                    break;
-                }
-                if let Err(error) = self.decommission(&state, node).await {
-                    debug!(node, %error, "decommissioning will be retried");
-                }
-            }
-            tokio::time::sleep(DECOMMISSION_CHECK_INTERVAL).await;
-            if view.has_changed().is_err() {
-                return;
-            }
-        }
-    }
-
-    async fn decommission(&self, state: &ClusterState, node: i32) -> Result<(), ProposeError> {
-        let moves = rebalance::evacuate(
-            state,
-            node,
-            &|n| self.liveness.is_alive(n),
-            self.load.headroom(state),
-        );
-        let moves = only_bootstrapped(moves, &self.leaders);
-        if !moves.is_empty() {
-            info!(
-                node,
-                partitions = moves.len(),
-                "moving partitions off a broker"
-            );
-            return self
-                .metadata
-                .propose(Command::SetTargets { moves })
-                .await
-                .map(drop);
-        }
-        let Some(broker) = state.brokers.get(&node) else {
-            return Ok(());
-        };
-        let votes = self
-            .metadata
-            .group
-            .members()
-            .voters
-            .contains(&broker.replica);
-        let holds = state.partitions_on(node) > 0;
-        if votes || holds || self.is_member_anywhere(state, broker.replica) {
-            return Ok(());
-        }
-        match self
-            .metadata
-            .propose(Command::RemoveBroker { node })
-            .await?
-        {
-            Answer::Done => info!(node, "a broker was decommissioned"),
-            answer => debug!(node, ?answer, "a broker's removal was refused"),
-        }
-        Ok(())
-    }
-
-    /// Whether any group still has a disk among its members, as far as leaders have said.
-    fn is_member_anywhere(&self, state: &ClusterState, disk: u64) -> bool {
-        let partitions = state.topics.values().flat_map(|topic| {
-            let indexes = 0..topic.partitions.len() as i32;
-            indexes.map(|index| self.leaders.get(&topic.id, index))
-        });
-        let mut claims = partitions.flatten();
-        claims.any(|c| c.voters.contains(&disk) || c.learners.contains(&disk))
-    }
-
     /// Runs on every broker, and acts while that is the controller.
     pub(super) async fn balance_continuously(self: Arc<Self>) {
         let mut policy = Policy::default();
@@ -388,7 +307,7 @@ impl Controller {
     }
 
     /// The first reason not to move partitions now.
-    fn health_problem(&self, state: &ClusterState) -> Option<String> {
+    pub(super) fn health_problem(&self, state: &ClusterState) -> Option<String> {
         if state.features < FeatureLevel::GOSSIP {
             return Some(LoadPlanError::FeatureLevel(state.features).to_string());
         }
@@ -421,13 +340,6 @@ impl Controller {
         }
         None
     }
-}
-
-/// Leaves out the partitions that may never have had a leader. No replica bootstraps the Raft group of a
-/// reassigned partition, so they would stay offline.
-fn only_bootstrapped(mut moves: Vec<Move>, leaders: &LeaderTable) -> Vec<Move> {
-    moves.retain(|planned| leaders.get(&planned.topic.0, planned.partition).is_some());
-    moves
 }
 
 /// The certificate identities that this broker has proposed, by broker ID. A proposal can commit after its
@@ -485,27 +397,7 @@ fn next_quorum_step(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leaders::table::Claim;
-    use crate::metadata::headroom::Headroom;
     use crate::metadata::targets::tests::cluster;
-
-    #[test]
-    fn decommissioning_moves_a_partition_only_after_its_first_election() {
-        let moves = rebalance::evacuate(&cluster(&[1]), 1, &|_| true, Headroom::default());
-        let leaders = LeaderTable::default();
-        assert!(only_bootstrapped(moves.clone(), &leaders).is_empty());
-        let claim = Claim {
-            generation: 0,
-            term: 1,
-            node: 1,
-            voters: vec![10],
-            in_sync: vec![10],
-            learners: vec![],
-            settled_at: 1,
-        };
-        leaders.claim(moves[0].topic.0, 0, claim);
-        assert_eq!(only_bootstrapped(moves.clone(), &leaders), moves);
-    }
 
     #[test]
     fn a_binding_is_reported_once_when_it_commits_unless_another_won() {

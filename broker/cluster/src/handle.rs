@@ -24,9 +24,12 @@ use super::membership::lifecycle::BrokerLifecycle;
 use super::metadata::machine::View;
 use super::metadata::state::ClusterState;
 use super::metadata_client::MetadataClient;
+use super::placement_controller::decommission::Decommissioner;
+use super::placement_controller::repair::PlacementRepairer;
 use super::producer_ids::ProducerIdAllocator;
 use super::reassignment::copies::CopyMonitor;
 use super::reassignment::moves::ReassignmentTask;
+use super::reassignment::planner::ReassignmentPlanner;
 use super::replicas::acknowledged::AcknowledgedPositions;
 use super::replicas::reconcile::{ReplicaReconciler, SpecOf};
 use crate::data_dir::DataDir;
@@ -68,6 +71,8 @@ pub struct ClusterParts {
     pub reassignments: Arc<ReassignmentAdmin>,
     pub balancer: Arc<LoadBalancer>,
     pub controller: Arc<Controller>,
+    pub decommissioner: Arc<Decommissioner>,
+    pub repairer: Arc<PlacementRepairer>,
     pub lifecycle: Arc<BrokerLifecycle>,
     pub failover: Arc<TwoReplicaFailover>,
     pub recovery: Arc<PartitionRecovery>,
@@ -76,6 +81,7 @@ pub struct ClusterParts {
     pub configs: Arc<ConfigAdmin>,
     pub access: Arc<AccessAdmin>,
     pub brokers: Arc<BrokerAdmin>,
+    pub(super) planner: Arc<ReassignmentPlanner>,
     pub(super) acknowledged: Arc<AcknowledgedPositions>,
     pub(super) registry: Arc<Registry>,
     settings: DynamicConfig,
@@ -103,7 +109,6 @@ impl Cluster {
             ..
         } = context;
         let (detector, stale_disk_check) = (peers.detector(), context.stale_disk_check.clone());
-        let planning = Arc::new(tokio::sync::Mutex::new(()));
         let liveness = Arc::new(BrokerLiveness {
             metadata: metadata.clone(),
             detector: detector.clone(),
@@ -126,39 +131,62 @@ impl Cluster {
             gossip_inbox: Arc::default(),
             baseline: Mutex::default(),
         });
-        let reassignments = Arc::new(ReassignmentAdmin {
+        let planner = Arc::new(ReassignmentPlanner {
             metadata: metadata.clone(),
             liveness: liveness.clone(),
             leadership: leadership.clone(),
             leaders: leaders.clone(),
+            peers: peers.clone(),
+            registry: registry.clone(),
+            storage: storage.clone(),
+            settings: settings.clone(),
+            planning: Arc::default(),
+        });
+        let reassignments = Arc::new(ReassignmentAdmin {
+            metadata: metadata.clone(),
+            planner: planner.clone(),
+            leadership: leadership.clone(),
+            leaders: leaders.clone(),
             registry: registry.clone(),
             settings: settings.clone(),
-            planning: planning.clone(),
         });
         let balancer = Arc::new(LoadBalancer {
             metadata: metadata.clone(),
             liveness: liveness.clone(),
             reassignments: reassignments.clone(),
             leaders: leaders.clone(),
-            peers: peers.clone(),
+            planner: planner.clone(),
             registry: registry.clone(),
-            storage: storage.clone(),
             settings: settings.clone(),
-            planning: planning.clone(),
+        });
+        let controller = Arc::new(Controller {
+            metadata: metadata.clone(),
+            liveness: liveness.clone(),
+            balancer: balancer.clone(),
+            leaders: leaders.clone(),
+            detector: detector.clone(),
+            registry: registry.clone(),
+            settings: settings.clone(),
+            balancer_status: Mutex::default(),
+            unbound_certificates: Mutex::default(),
         });
         Self(Box::new(ClusterParts {
             copies: Arc::default(),
-            controller: Arc::new(Controller {
+            decommissioner: Arc::new(Decommissioner {
                 metadata: metadata.clone(),
-                liveness: liveness.clone(),
-                load: load.clone(),
-                balancer: balancer.clone(),
+                planner: planner.clone(),
+                leadership: leadership.clone(),
                 leaders: leaders.clone(),
-                detector: detector.clone(),
+                registry: registry.clone(),
+                blocked: Mutex::default(),
+            }),
+            repairer: Arc::new(PlacementRepairer {
+                metadata: metadata.clone(),
+                controller: controller.clone(),
+                planner: planner.clone(),
                 registry: registry.clone(),
                 settings: settings.clone(),
-                balancer_status: Mutex::default(),
-                unbound_certificates: Mutex::default(),
+                last_failure: Mutex::default(),
             }),
             lifecycle: Arc::new(BrokerLifecycle {
                 metadata: metadata.clone(),
@@ -211,6 +239,7 @@ impl Cluster {
                 detector: detector.clone(),
             }),
             brokers: Arc::new(BrokerAdmin {
+                planner: planner.clone(),
                 metadata: metadata.clone(),
             }),
             acknowledged: Arc::new(AcknowledgedPositions {
@@ -226,6 +255,8 @@ impl Cluster {
             load,
             reassignments,
             balancer,
+            controller,
+            planner,
             peers: peers.clone(),
             leaders: leaders.clone(),
             registry: registry.clone(),
@@ -314,7 +345,8 @@ impl Cluster {
         };
         tasks.spawn(reassignments.run());
         tasks.spawn(self.balancer.clone().sample_write_rates());
-        tasks.spawn(self.controller.clone().decommission_brokers());
+        tasks.spawn(self.decommissioner.clone().run());
+        tasks.spawn(self.repairer.clone().run());
         tasks.spawn(self.controller.clone().balance_continuously());
     }
 

@@ -3,7 +3,8 @@
 //! | Part | Responsibility |
 //! |---|---|
 //! | [`MetadataClient`] | Reads the replicated metadata, and proposes commands |
-//! | [`Controller`] | On the metadata's leader: voters, feature level, decommissioning, balancing |
+//! | [`Controller`] | On the metadata's leader: voters, feature level, balancing |
+//! | [`Decommissioner`], [`PlacementRepairer`] | On the same broker: empty leaving brokers, and repair fragile placements |
 //! | [`ReplicaReconciler`] | Opens, rebuilds and deletes the local replicas |
 //! | [`LeadershipManager`] | Finds, announces and transfers partition leaders |
 //! | [`TopicAdmin`] and the other admins | Validate requests, and turn them into commands |
@@ -24,6 +25,7 @@ mod membership;
 mod metadata;
 mod metadata_client;
 mod peer_requests;
+mod placement_controller;
 mod producer_ids;
 mod reassignment;
 mod replicas;
@@ -74,8 +76,8 @@ pub use membership::lifecycle::BrokerLifecycle;
 pub use metadata::access::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
 pub use metadata::command::{
     Addition, Alteration, Answer, BrokerAlteration, BrokerInfo, Command, ConfigChange, Duty,
-    Forced, GroupAlteration, MirrorCommand, Move, MoveRefusal, PRODUCER_ID_BLOCK, Recovery,
-    Refusal, RemoteCommand, TopicId, TopicRecord,
+    Forced, GroupAlteration, MirrorCommand, Move, MoveRefusal, PRODUCER_ID_BLOCK, PlacementRepair,
+    Recovery, Refusal, RemoteCommand, TopicId, TopicRecord,
 };
 pub use metadata::configs::{AlterTopicError, GROUPS_MAX};
 pub use metadata::failovers::Failover;
@@ -86,7 +88,7 @@ pub use metadata::mirror_state::{
     COPIED_OFFSET_EPOCH, LinkOptions, MIRROR_CLIENT_ID, MirrorLink, MirrorLoss, MirrorState,
     MirrorTopic,
 };
-pub use metadata::placement::PlacementError;
+pub use metadata::placement::{PlacementError, PlacementObstacle};
 pub use metadata::remote::finished_restores;
 pub use metadata::remote_state::{
     ClusterBackup, LossCause, PinnedBucket, RemoteLoss, ReplacedResources, TopicDefinition,
@@ -96,8 +98,12 @@ pub use metadata::state::{ClusterState, GroupSettings, Topic};
 pub use metadata::targets::Moving;
 pub use metadata_client::{MemberState, MetadataClient, QuorumState};
 pub use peer_requests::PeerRequestRouter;
+pub use placement_controller::decommission::Decommissioner;
+pub use placement_controller::problems::{PlacementProblem, PlacementProblemKind};
+pub use placement_controller::repair::PlacementRepairer;
 pub use producer_ids::{ProducerIdAllocator, ProducerIdError};
 pub use reassignment::copies::sum_copies;
+pub use reassignment::plan::BlockedPartitions;
 pub use reassignment::slots::MOVING_AT_ONCE;
 pub use replicas::reconcile::{Action, ReplicaReconciler, SpecOf, diff};
 pub use replicas::stale_disk::StaleDiskCheck;

@@ -287,7 +287,9 @@ impl MetadataClient {
         let state = self.view();
         match state.admits(command) {
             Ok(())
-                if assigns_replicas(command) || matches!(command, Command::RemoveBroker { .. }) =>
+                if state.features < FeatureLevel::REPLICA_PLACEMENT
+                    && (assigns_replicas(command)
+                        || matches!(command, Command::RemoveBroker { .. })) =>
             {
                 let appending = self.append_unless_stale(command, payload);
                 let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, appending).await;
@@ -304,7 +306,7 @@ impl MetadataClient {
     }
 
     /// Orders replica assignments and broker removals. An assignment after a removal is refused here, and a
-    /// removal after an assignment is refused when it is applied.
+    /// removal after an assignment is refused when it is applied. From feature level 16, `apply` refuses both.
     async fn append_unless_stale(
         &self,
         command: &Command,

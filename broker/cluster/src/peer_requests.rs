@@ -306,8 +306,7 @@ impl PeerRequestHandler for PeerRequestRouter {
                 Some(Box::pin(std::future::ready(response)))
             }
             Body::PartitionLoadRequest(_) => {
-                let response =
-                    Body::PartitionLoadResponse(cluster?.balancer.local_partition_load());
+                let response = Body::PartitionLoadResponse(cluster?.planner.local_partition_load());
                 Some(Box::pin(std::future::ready(response)))
             }
             Body::ClaimsRequest(request) => {

@@ -1,5 +1,7 @@
 //! Numbers, times, users' text and `logctl` commands as the console shows them.
 
+pub(crate) use logd_base::text::bytes;
+
 use std::borrow::Cow;
 use std::fmt;
 
@@ -23,21 +25,6 @@ pub(crate) fn number(value: i128) -> String {
 pub(crate) fn count(value: usize, noun: &str) -> String {
     let plural = if value == 1 { "" } else { "s" };
     format!("{} {noun}{plural}", number(value as i128))
-}
-
-/// A size with three significant digits, such as `1.50 MiB`.
-pub(crate) fn bytes(bytes: u64) -> String {
-    if bytes < 1024 {
-        return format!("{bytes} B");
-    }
-    let (mut value, mut unit) = (bytes as f64 / 1024.0, "KiB");
-    for larger in ["MiB", "GiB", "TiB", "PiB", "EiB"] {
-        if value >= 1023.5 {
-            (value, unit) = (value / 1024.0, larger);
-        }
-    }
-    let decimals = usize::from(value < 99.95) + usize::from(value < 9.995);
-    format!("{value:.decimals$} {unit}")
 }
 
 /// Milliseconds in the two largest units, such as `3 min 20 s`.

@@ -1,6 +1,6 @@
 //! Values that are looked up when Prometheus scrapes.
 
-use crate::cluster::{Cluster, ClusterState};
+use crate::cluster::{Cluster, ClusterState, PlacementProblemKind};
 use crate::metrics;
 use crate::partition::{Pairing, Partition, Registry};
 use logd_kafka::api::Services;
@@ -60,6 +60,25 @@ fn without_live_replica(cluster: &Cluster, view: &ClusterState, registry: &Regis
     count
 }
 
+fn sample_placement(cluster: &Cluster) {
+    let problems = cluster.repairer.problems();
+    for kind in [
+        PlacementProblemKind::RackExposure,
+        PlacementProblemKind::InternalTopic,
+    ] {
+        for is_manual in [false, true] {
+            let matching = problems
+                .iter()
+                .filter(|p| (p.kind, p.is_manual) == (kind, is_manual));
+            metrics::set_misplaced_partitions(
+                kind.name(),
+                is_manual,
+                matching.map(|p| p.partitions).sum(),
+            );
+        }
+    }
+}
+
 pub(super) fn sample(
     services: &Arc<Services>,
     limits: &SharedLimits,
@@ -102,6 +121,7 @@ pub(super) fn sample(
         metrics::set_topic_sizes(sizes);
         now.failed += registry.failures();
         metrics::set_partitions(now);
+        sample_placement(cluster);
         metrics::set_controller_available(cluster.recovery.check_metadata_quorum().is_ok());
         let sessions = services.fetch_sessions.counts();
         metrics::set_fetch_sessions(sessions.sessions, sessions.partitions, sessions.evictions);

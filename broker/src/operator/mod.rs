@@ -11,6 +11,7 @@ mod describe;
 mod failover;
 mod load;
 mod partitions;
+mod placement;
 mod recover;
 mod security;
 mod share_records;
@@ -284,6 +285,15 @@ impl Admin for OperatorService {
         Ok(Response::new(listed))
     }
 
+    async fn list_placement_problems(
+        &self,
+        request: Request<api::ListPlacementProblemsRequest>,
+    ) -> Answer<api::ListPlacementProblemsResponse> {
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
+        let listed = ready.list_placement_problems(request.into_inner()).await;
+        Ok(Response::new(listed))
+    }
+
     async fn health(&self, request: Request<api::HealthRequest>) -> Answer<api::HealthResponse> {
         Ok(Response::new(
             self.ready_for(&request, OperatorPermission::Describe)?
@@ -400,7 +410,7 @@ impl Admin for OperatorService {
             ready.cluster.reassignments.plan_rebalance().await,
         );
         let moves = moves.map_err(|e| Status::unavailable(format!("planning stopped: {e}")))?;
-        let moves = moves.iter().map(|m| (m, String::new()));
+        let moves = moves.iter().map(|(m, r)| (m, status::refusal(r)));
         Ok(Response::new(planned(&view, moves)))
     }
 

@@ -9,7 +9,9 @@ use tonic::{Code, Status};
 pub fn duty(error: &DutyError) -> Status {
     let code = match error {
         DutyError::Unknown(_) => Code::NotFound,
-        DutyError::NoRoom { .. } | DutyError::Last(_) => Code::FailedPrecondition,
+        DutyError::NoRoom { .. } | DutyError::NoSpace { .. } | DutyError::Last(_) => {
+            Code::FailedPrecondition
+        }
         DutyError::Unavailable(_) => Code::Unavailable,
     };
     Status::new(code, error.to_string())
@@ -38,7 +40,9 @@ pub fn elect(error: &ElectError) -> Status {
 pub fn moved(error: &MoveError) -> Status {
     let code = match error {
         MoveError::Refused(MoveRefusal::UnknownPartition) => Code::NotFound,
-        MoveError::Refused(MoveRefusal::NotMoving) => Code::FailedPrecondition,
+        MoveError::Refused(MoveRefusal::NotMoving) | MoveError::Blocked(_) => {
+            Code::FailedPrecondition
+        }
         MoveError::Refused(MoveRefusal::Invalid(_)) | MoveError::OtherWidth { .. } => {
             Code::InvalidArgument
         }
@@ -51,6 +55,7 @@ pub fn replication_factor(error: &ReplicationFactorError) -> Status {
     let code = match error {
         ReplicationFactorError::OutOfRange => Code::InvalidArgument,
         ReplicationFactorError::TooFewBrokers { .. }
+        | ReplicationFactorError::Blocked(_)
         | ReplicationFactorError::Leaderless(_)
         | ReplicationFactorError::BelowMinInsyncReplicas { .. } => Code::FailedPrecondition,
         ReplicationFactorError::Unavailable(_) => Code::Unavailable,

@@ -66,7 +66,9 @@ async fn what_one_broker_held_is_levelled_over_three() {
     until_seen("all meet", || two.brokers(), |b| *b == [1, 2, 3]).await;
     let planned = plan(&two).await;
     assert!(planned.iter().any(|m| m.topic == "level"), "{planned:?}");
-    assert!(planned.iter().all(|m| m.from == [1] && m.to.len() == 3));
+    // The controller may have replicated the offsets already.
+    let starts_alone = |m: &PlannedMove| m.from == [1] || m.topic == "__consumer_offsets";
+    assert!(planned.iter().all(|m| starts_alone(m) && m.to.len() == 3));
     let run = two
         .operator()
         .await
@@ -74,7 +76,7 @@ async fn what_one_broker_held_is_levelled_over_three() {
         .await;
     let run = run.expect("an answer").into_inner();
     assert!(run.moves.iter().all(|m| m.refused.is_empty()), "{run:?}");
-    assert!(run.moves.iter().all(|m| m.from == [1]), "{run:?}");
+    assert!(run.moves.iter().all(starts_alone), "{run:?}");
     until_seen(
         "it has begun",
         || two.health(),

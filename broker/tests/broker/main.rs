@@ -50,6 +50,7 @@ mod names_and_ids;
 mod object_store;
 mod permission_traps;
 mod permissions;
+mod placement;
 mod produce_rules;
 mod protocol_traps;
 mod proxy_protocol;

@@ -61,6 +61,7 @@ const CLUSTER: Layers = &[
             "membership",
             "metadata",
             "metadata_client",
+            "placement_controller",
             "producer_ids",
             "reassignment",
             "replicas",
@@ -77,6 +78,16 @@ const CLUSTER: Layers = &[
             "metadata_client",
             "reassignment",
             "replicas",
+        ],
+    ),
+    (
+        "placement_controller",
+        &[
+            "controller",
+            "leaders",
+            "metadata",
+            "metadata_client",
+            "reassignment",
         ],
     ),
     (
@@ -132,7 +143,13 @@ const CLUSTER: Layers = &[
     ),
     (
         "reassignment",
-        &["failover", "leaders", "metadata", "metadata_client"],
+        &[
+            "failover",
+            "leaders",
+            "liveness",
+            "metadata",
+            "metadata_client",
+        ],
     ),
     (
         "start",

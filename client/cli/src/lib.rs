@@ -29,6 +29,7 @@ mod object;
 
 mod acl;
 mod apply;
+mod placement;
 mod quota;
 mod security;
 mod user;

@@ -506,6 +506,11 @@ pub fn set_partitions(now: Partitions) {
     set(&STORAGE_LOG_BYTES, &[], now.log_bytes as f64);
 }
 
+pub fn set_misplaced_partitions(problem: &'static str, is_manual: bool, partitions: usize) {
+    let repair = if is_manual { "manual" } else { "automatic" };
+    set(&PARTITIONS_MISPLACED, &[problem, repair], partitions as f64);
+}
+
 /// The disk at a scrape. `failed`: a write failed and this process writes no more.
 pub fn set_disk(free_bytes: u64, total_bytes: u64, accepting: bool, failed: bool) {
     set(&DISK_FREE_BYTES, &[], free_bytes as f64);

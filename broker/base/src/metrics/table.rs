@@ -118,6 +118,8 @@ declare_metrics! {
     PARTITIONS_SINGLE_COPY: Gauge = "logd_partitions_single_copy";
     /// replicas on this broker that may continue alone, but could not yet: they have not been in sync since they were opened
     PARTITIONS_UNPAIRED: Gauge = "logd_partitions_unpaired";
+    /// partitions of the whole cluster that needlessly depend on one rack (racks), or of internal topics with too few replicas (internal); the repair is automatic or manual
+    PARTITIONS_MISPLACED: Gauge = "logd_partitions_misplaced", labels ["problem", "repair"];
     /// replicas on this broker that stopped after an unrecoverable error; the broker log and `logctl cluster health` give the cause
     PARTITIONS_FAILED: Gauge = "logd_partitions_failed";
     /// forced recoveries (unclean leader elections by an operator, without a majority) from a replica on this broker

@@ -12,6 +12,7 @@ use super::topics::{
 use crate::metadata::add_partitions::accepts_assignment;
 use crate::metadata::command::{Addition, Answer, Command, Refusal, TopicId};
 use crate::metadata::headroom::Headroom;
+use crate::metadata::level::FeatureLevel;
 use crate::metadata::mirror_state::MirrorState;
 use crate::metadata::placement::{PlacementError, place};
 use crate::metadata::state::{ClusterState, Topic};
@@ -91,6 +92,8 @@ fn plan(
         topic: TopicId(topic.id),
         first: topic.partitions.len() as i32,
         disks: disks(state, &partitions),
+        is_manual: wanted.assignments.is_some()
+            && state.features >= FeatureLevel::REPLICA_PLACEMENT,
         partitions,
     })
 }

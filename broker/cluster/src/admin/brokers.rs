@@ -5,6 +5,9 @@
 use crate::metadata::command::{Answer, Command, Duty, Refusal};
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
+use crate::reassignment::plan::BlockedPartitions;
+use crate::reassignment::planner::ReassignmentPlanner;
+use crate::reassignment::rebalance::evacuate;
 use futures_util::future::BoxFuture;
 use logd_base::text::plural;
 use std::sync::Arc;
@@ -29,6 +32,11 @@ pub enum DutyError {
         topic: String,
         replicas: usize,
         left: usize,
+    },
+    #[error("broker {node} cannot be decommissioned: {blocked}")]
+    NoSpace {
+        node: i32,
+        blocked: BlockedPartitions,
     },
     #[error("broker {0} is the only one that accepts replicas; add a broker first")]
     Last(i32),
@@ -62,7 +70,7 @@ pub enum TrustError {
     NotNow(String),
 }
 
-fn check_remaining_capacity(state: &ClusterState, node: i32) -> Result<(), DutyError> {
+fn check_remaining_brokers(state: &ClusterState, node: i32) -> Result<(), DutyError> {
     let left = state
         .brokers
         .keys()
@@ -88,6 +96,7 @@ fn check_remaining_capacity(state: &ClusterState, node: i32) -> Result<(), DutyE
 /// Changes brokers' lifecycle states and certificate identities.
 pub struct BrokerAdmin {
     pub(crate) metadata: Arc<MetadataClient>,
+    pub(crate) planner: Arc<ReassignmentPlanner>,
 }
 
 impl BrokerAdmin {
@@ -101,7 +110,11 @@ impl BrokerAdmin {
             return Err(DutyError::Unknown(node));
         }
         if duty == Duty::Leaving && !view.is_witness(node) {
-            check_remaining_capacity(&view, node)?;
+            check_remaining_brokers(&view, node)?;
+            // A repeated request only follows the progress.
+            if view.duty(node) != Duty::Leaving && view.partitions_on(node) > 0 {
+                self.check_remaining_space(node).await?;
+            }
         }
         match self.metadata.propose(Command::SetDuty { node, duty }).await {
             Ok(Answer::Done) => {
@@ -114,6 +127,19 @@ impl BrokerAdmin {
             ))),
             Err(error) => Err(DutyError::Unavailable(error.to_string())),
         }
+    }
+
+    /// Only a lack of space is a reason to refuse. The controller waits for other obstacles to pass, and reports them.
+    fn check_remaining_space(&self, node: i32) -> BoxFuture<'_, Result<(), DutyError>> {
+        Box::pin(async move {
+            let plan = self.planner.plan(move |input| evacuate(input, node)).await;
+            let plan = plan.map_err(|error| DutyError::Unavailable(error.to_string()))?;
+            let blocked = plan
+                .blocked
+                .into_iter()
+                .find(BlockedPartitions::lacks_space);
+            blocked.map_or(Ok(()), |blocked| Err(DutyError::NoSpace { node, blocked }))
+        })
     }
 
     /// Forgets a broker that holds nothing; an answer comes when it is forgotten.

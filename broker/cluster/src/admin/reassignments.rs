@@ -5,14 +5,15 @@
 
 use crate::leaders::manager::LeadershipManager;
 use crate::leaders::table::LeaderTable;
-use crate::liveness::BrokerLiveness;
 use crate::metadata::command::{Answer, Command, Move, MoveRefusal, TopicId};
+use crate::metadata::level::FeatureLevel;
+use crate::metadata::placement::PlacementObstacle;
 use crate::metadata_client::MetadataClient;
-use crate::reassignment::rebalance;
+use crate::reassignment::planner::ReassignmentPlanner;
+use crate::reassignment::rebalance::plan_rebalance;
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_replication::partition::Registry;
-use logd_replication::raft::off_the_loop;
 use std::io;
 use std::sync::Arc;
 
@@ -31,6 +32,8 @@ pub enum MoveError {
         "only a leader can add replicas, and the partition has none; try again when it has one"
     )]
     Leaderless,
+    #[error(transparent)]
+    Blocked(PlacementObstacle),
     #[error("{0}")]
     Unavailable(String),
 }
@@ -38,16 +41,21 @@ pub enum MoveError {
 /// Reassignments, and whether each was accepted.
 pub type MoveResults = Vec<(Move, Result<(), MoveError>)>;
 
+/// Who chose the replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MoveOrigin {
+    Operator,
+    Planner,
+}
+
 /// Changes the replica assignments of partitions.
 pub struct ReassignmentAdmin {
     pub(crate) metadata: Arc<MetadataClient>,
-    pub(crate) liveness: Arc<BrokerLiveness>,
+    pub(crate) planner: Arc<ReassignmentPlanner>,
     pub(crate) leadership: Arc<LeadershipManager>,
     pub(crate) leaders: Arc<LeaderTable>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) settings: DynamicConfig,
-    /// Held while any plan is computed, so that requests cannot occupy more than one core.
-    pub(crate) planning: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl ReassignmentAdmin {
@@ -57,6 +65,15 @@ impl ReassignmentAdmin {
         &self,
         moves: Vec<Move>,
         other_width: bool,
+    ) -> BoxFuture<'_, Vec<Result<(), MoveError>>> {
+        self.propose_moves(moves, other_width, MoveOrigin::Operator)
+    }
+
+    fn propose_moves(
+        &self,
+        moves: Vec<Move>,
+        other_width: bool,
+        origin: MoveOrigin,
     ) -> BoxFuture<'_, Vec<Result<(), MoveError>>> {
         Box::pin(async move {
             let checked: Vec<Result<(), MoveError>> = moves
@@ -73,11 +90,12 @@ impl ReassignmentAdmin {
             }
             let count = good.len();
             let unavailable = |why: String| vec![Err(MoveError::Unavailable(why)); count];
-            let answers = match self
-                .metadata
-                .propose(Command::SetTargets { moves: good })
-                .await
-            {
+            let records_origin = self.metadata.view().features >= FeatureLevel::REPLICA_PLACEMENT;
+            let command = match origin {
+                MoveOrigin::Operator if records_origin => Command::SetManualTargets { moves: good },
+                _ => Command::SetTargets { moves: good },
+            };
+            let answers = match self.metadata.propose(command).await {
                 Ok(Answer::Moves { refused }) => refused
                     .into_iter()
                     .map(|r| r.map_or(Ok(()), |why| Err(why.into())))
@@ -118,31 +136,28 @@ impl ReassignmentAdmin {
         }
     }
 
-    /// The moves that give every partition its replicas and spread them evenly.
+    /// The moves that give every partition its replicas and spread them evenly, and whether each is possible.
     ///
     /// # Errors
     /// If the planner's thread ends early, as at a shutdown.
-    pub fn plan_rebalance(&self) -> BoxFuture<'_, io::Result<Vec<Move>>> {
+    pub fn plan_rebalance(&self) -> BoxFuture<'_, io::Result<MoveResults>> {
         Box::pin(async move {
-            // A large cluster's plan takes seconds, so it gets a thread, one plan at a time.
-            let planning = self.planning.clone().lock_owned().await;
-            let (state, replication) = (
-                self.metadata.view(),
-                self.settings
-                    .snapshot()
-                    .config
-                    .topics
-                    .default_replication_factor,
-            );
-            let nodes = state.brokers.keys().copied();
-            let fit: Vec<i32> = nodes
-                .filter(|node| self.liveness.is_healthy(*node))
-                .collect();
-            let plan = off_the_loop(move || {
-                let _planning = planning;
-                rebalance::plan(&state, &|node| fit.contains(&node), replication)
-            });
-            plan.await
+            let replication = self
+                .settings
+                .snapshot()
+                .config
+                .topics
+                .default_replication_factor;
+            let plan = self
+                .planner
+                .plan(move |input| plan_rebalance(input, replication))
+                .await?;
+            let possible = plan.moves.into_iter().map(|planned| (planned, Ok(())));
+            let refused = plan
+                .refused
+                .into_iter()
+                .map(|(wanted, why)| (wanted, Err(MoveError::Blocked(why))));
+            Ok(possible.chain(refused).collect())
         })
     }
 
@@ -151,10 +166,18 @@ impl ReassignmentAdmin {
     /// # Errors
     /// As [`Self::plan_rebalance`].
     pub async fn run_rebalance(&self) -> io::Result<MoveResults> {
-        Ok(self.submit(self.plan_rebalance().await?).await)
+        let (possible, refused): (MoveResults, MoveResults) = self
+            .plan_rebalance()
+            .await?
+            .into_iter()
+            .partition(|(_, result)| result.is_ok());
+        let moves = possible.into_iter().map(|(planned, _)| planned).collect();
+        let mut results = self.submit(moves).await;
+        results.extend(refused);
+        Ok(results)
     }
 
-    /// Cancels every move that is under way.
+    /// Cancels every move that is under way. No automatic repair starts one of them again.
     pub async fn cancel_moves(&self) -> MoveResults {
         let view = self.metadata.view();
         let back = view.moving().map(|(topic, partition)| Move {
@@ -162,13 +185,17 @@ impl ReassignmentAdmin {
             partition,
             target: None,
         });
-        self.submit(back.collect()).await
+        self.submit_as(back.collect(), MoveOrigin::Operator).await
     }
 
     pub(crate) async fn submit(&self, moves: Vec<Move>) -> MoveResults {
+        self.submit_as(moves, MoveOrigin::Planner).await
+    }
+
+    async fn submit_as(&self, moves: Vec<Move>, origin: MoveOrigin) -> MoveResults {
         let mut answers = Vec::with_capacity(moves.len());
         for piece in moves.chunks(MOVES_AT_ONCE) {
-            let results = self.move_partitions(piece.to_vec(), true).await;
+            let results = self.propose_moves(piece.to_vec(), true, origin).await;
             answers.extend(piece.iter().cloned().zip(results));
         }
         answers

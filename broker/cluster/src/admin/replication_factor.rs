@@ -5,12 +5,13 @@
 use super::reassignments::{MoveResults, ReassignmentAdmin};
 use crate::leaders::table::Claim;
 use crate::metadata::command::{Command, Move, TopicId};
-use crate::metadata::headroom::Headroom;
 use crate::metadata::level::FeatureLevel;
-use crate::metadata::placement::{Constraints, Layout, MoveCost};
+use crate::metadata::placement::{Constraints, Layout, MoveCost, PlacementObstacle};
 use crate::metadata::state::{ClusterState, Topic};
+use crate::reassignment::plan::{BlockedPartitions, PlanInput, ReassignmentPlan};
 use futures_util::future::BoxFuture;
 use logd_base::text::plural;
+use std::cmp::Reverse;
 use tracing::info;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -40,6 +41,8 @@ pub enum ReplicationFactorError {
          `logctl partition recover`"
     )]
     Leaderless(i32),
+    #[error("no replica was added, because of {0}")]
+    Blocked(BlockedPartitions),
     #[error("{0}")]
     Unavailable(String),
 }
@@ -78,15 +81,13 @@ fn shrink(
 
 /// The reassignments after which each partition of `topic` has `wanted` replicas.
 fn plan(
-    state: &ClusterState,
+    input: &PlanInput,
     topic: &Topic,
     wanted: usize,
-    alive: &dyn Fn(i32) -> bool,
-    fit: &dyn Fn(i32) -> bool,
     claim_of: &dyn Fn(i32) -> Option<Claim>,
 ) -> Result<Vec<Move>, ReplicationFactorError> {
-    let by_count = Headroom::default();
-    let mut layout = Layout::new(state, fit, &by_count);
+    let (state, alive) = (&*input.state, &|node| input.is_alive(node));
+    let (mut layout, mut growing) = (input.layout(), Vec::new());
     for (current, partition) in topic.partitions.iter().zip(0..) {
         if current.len() > wanted {
             let claim = claim_of(partition).ok_or(ReplicationFactorError::Leaderless(partition))?;
@@ -99,15 +100,30 @@ fn plan(
                 destinations: None,
                 keeps_leader: true,
             };
-            let list = layout.open(Some(topic), partition, constraints);
-            if !layout.grow(list, wanted) {
+            growing.push((layout.open(Some(topic), partition, constraints), partition));
+        }
+    }
+    growing.sort_by_key(|(list, _)| Reverse(layout.bytes(*list)));
+    let mut plan = ReassignmentPlan::default();
+    for (list, partition) in growing {
+        match layout.grow(list, wanted) {
+            Ok(()) => {}
+            Err(PlacementObstacle::TooFewBrokers) => {
+                let possible = layout.replicas(list).len();
                 return Err(ReplicationFactorError::TooFewBrokers {
                     wanted,
                     partition,
-                    possible: layout.replicas(list).len(),
+                    possible,
                 });
             }
+            Err(PlacementObstacle::SizeUnknown) if claim_of(partition).is_none() => {
+                return Err(ReplicationFactorError::Leaderless(partition));
+            }
+            Err(obstacle) => plan.block(topic, partition, obstacle),
         }
+    }
+    if let Some(blocked) = plan.blocked.into_iter().next() {
+        return Err(ReplicationFactorError::Blocked(blocked));
     }
     layout.spread(MoveCost::Free);
     Ok(layout.into_moves())
@@ -142,12 +158,18 @@ impl ReassignmentAdmin {
                     min_insync_replicas,
                 });
             }
-            let claim_of = |partition| self.leadership.live_claim(&topic.id, partition);
-            let (alive, fit) = (
-                |n| self.liveness.is_alive(n),
-                |n| self.liveness.is_healthy(n),
-            );
-            let moves = plan(state, topic, wanted, &alive, &fit, &claim_of)?;
+            let (id, leadership) = (topic.id, self.leadership.clone());
+            let planning = self.planner.plan(move |input| {
+                let deleted =
+                    || ReplicationFactorError::Unavailable("the topic has been deleted".into());
+                let topic = input.state.topics.get(&id).ok_or_else(deleted)?;
+                plan(input, topic, wanted, &|partition| {
+                    leadership.live_claim(&id, partition)
+                })
+            });
+            let moves = planning
+                .await
+                .map_err(|error| ReplicationFactorError::Unavailable(error.to_string()))??;
             if dry_run {
                 return Ok(moves.into_iter().map(|m| (m, Ok(()))).collect());
             }
@@ -177,6 +199,7 @@ impl ReassignmentAdmin {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::placement::{BrokerSpace, ClusterSpace};
     use crate::metadata::targets::tests::cluster;
     use std::collections::BTreeSet;
     use std::sync::Arc;
@@ -209,8 +232,12 @@ mod tests {
             learners: Vec::new(),
             settled_at: 1,
         };
-        let (topic, alive) = (state.topic("t").unwrap(), |n| !dead.contains(&n));
-        let moves = plan(state, topic, wanted, &alive, &alive, &|_| {
+        let input = PlanInput {
+            state: Arc::new(state.clone()),
+            dead_brokers: dead.iter().copied().collect(),
+            ..PlanInput::default()
+        };
+        let moves = plan(&input, state.topic("t").unwrap(), wanted, &|_| {
             Some(claim.clone())
         })?;
         Ok(moves.into_iter().filter_map(|m| m.target).collect())
@@ -248,9 +275,42 @@ mod tests {
     fn a_full_disk_gets_no_replica_and_a_partition_without_a_leader_loses_none() {
         let state = state([""; 4], &[&[1, 2]]);
         let topic = state.topic("t").unwrap();
-        let planned = |wanted| plan(&state, topic, wanted, &|_| true, &|n| n != 3, &|_| None);
+        let input = PlanInput {
+            state: Arc::new(state.clone()),
+            slow_disks: [3].into(),
+            ..PlanInput::default()
+        };
+        let planned = |wanted| plan(&input, topic, wanted, &|_| None);
         assert_eq!(planned(3).unwrap()[0].target, Some(vec![1, 2, 4]));
         assert_eq!(planned(1), Err(ReplicationFactorError::Leaderless(0)));
+    }
+
+    #[test]
+    fn an_increase_that_does_not_fit_in_the_unused_rack_is_refused_whole() {
+        let state = state(["a", "a", "a", "b"], &[&[1], &[1], &[1]]);
+        let topic = state.topic("t").unwrap();
+        let disk = BrokerSpace {
+            capacity_bytes: 1_000,
+            used_bytes: 0,
+        };
+        let planned = |bytes| {
+            let space = Some(ClusterSpace {
+                brokers: (1..=4).map(|node| (node, disk)).collect(),
+                partition_bytes: (0..3).map(|index| ((topic.id, index), bytes)).collect(),
+            });
+            let input = PlanInput {
+                state: Arc::new(state.clone()),
+                space,
+                ..PlanInput::default()
+            };
+            plan(&input, topic, 2, &|_| None)
+        };
+        assert_eq!(planned(280).unwrap().len(), 3);
+        let refusal = planned(300).unwrap_err().to_string();
+        assert!(
+            refusal.contains("t/2: 300 B of replicas do not fit on broker 4"),
+            "{refusal}"
+        );
     }
 
     #[test]

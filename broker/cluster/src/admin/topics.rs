@@ -12,7 +12,7 @@ use crate::load::monitor::LoadMonitor;
 use crate::metadata::command::{Answer, Command, Refusal, TopicId, TopicRecord};
 use crate::metadata::headroom::Headroom;
 use crate::metadata::level::{AboveLevel, FeatureLevel};
-use crate::metadata::placement::{PlacementError, USUAL_REPLICATION, place};
+use crate::metadata::placement::{PlacementError, USUAL_REPLICATION, default_replication, place};
 use crate::metadata::remote_state::TopicDefinition;
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
@@ -25,7 +25,7 @@ use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 use logd_replication::partition::{Registry, epoch_of};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
@@ -89,8 +89,12 @@ pub enum CreateTopicError {
     Quota(#[from] MutationQuotaExceeded),
     #[error(transparent)]
     AboveLevel(#[from] AboveLevel),
-    #[error("the topic was created, but its partitions are not online yet")]
-    TimedOut,
+    #[error(
+        "the topic was created, but has {} without a leader, such as partition {first}; a majority of each partition's \
+         brokers must be up",
+        plural(.leaderless, "partition")
+    )]
+    TimedOut { first: i32, leaderless: usize },
     #[error("{0}")]
     Unavailable(String),
 }
@@ -120,6 +124,10 @@ pub(super) fn plan(
     let overrides = overrides(topic.config)?;
     let config = TopicConfig::parse(&overrides)
         .map_err(|e| CreateTopicError::InvalidConfig(e.to_string()))?;
+    let manually_placed = match state.features >= FeatureLevel::REPLICA_PLACEMENT {
+        true => (0..topic.assignments.len() as i32).collect_btree(),
+        false => BTreeSet::new(),
+    };
     let partitions = if topic.assignments.is_empty() {
         placed(
             state,
@@ -156,6 +164,7 @@ pub(super) fn plan(
             internal: topic.internal,
             disks: disks(state, &partitions),
             replication: wish,
+            manually_placed,
             overrides,
             ..TopicRecord::new(id, topic.name, partitions)
         },
@@ -189,15 +198,6 @@ fn wish(state: &ClusterState, topic: &NewTopic) -> Option<i16> {
     let width = widths.and_then(|w| i16::try_from(w).ok());
     let wanted = topic.replication.or(width);
     wanted.filter(|_| state.brokers.len() >= USUAL_REPLICATION)
-}
-
-fn default_replication(state: &ClusterState, configured: i16) -> i16 {
-    match (configured, state.data_brokers().count()) {
-        (0, USUAL_REPLICATION..) => USUAL_REPLICATION as i16,
-        (0, 2) if !state.witnesses.is_empty() => 2,
-        (0, _) => 1,
-        (configured, _) => configured,
-    }
 }
 
 pub(super) fn disks(state: &ClusterState, partitions: &[Vec<i32>]) -> BTreeMap<i32, u64> {
@@ -571,18 +571,15 @@ impl TopicAdmin {
         };
         if tokio::time::timeout(deadline, all).await.is_err() {
             for answer in answers.iter_mut() {
-                if answer
-                    .as_ref()
-                    .is_ok_and(|created| !self.serves_now(created))
-                {
-                    *answer = Err(CreateTopicError::TimedOut);
+                let Ok(created) = answer else { continue };
+                let mut offline =
+                    (0..created.partitions).filter(|index| !self.serves(&created.id, *index));
+                if let Some(first) = offline.next() {
+                    let leaderless = 1 + offline.count();
+                    *answer = Err(CreateTopicError::TimedOut { first, leaderless });
                 }
             }
         }
-    }
-
-    fn serves_now(&self, created: &CreatedTopic) -> bool {
-        (0..created.partitions).all(|i| self.serves(&created.id, i))
     }
 
     /// Returns when each of these partitions has a leader that serves, whichever broker that is.

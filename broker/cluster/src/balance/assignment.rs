@@ -3,18 +3,15 @@
 
 use super::model::{BrokerUsage, LoadModel};
 use crate::metadata::command::{Move, TopicId};
+use crate::metadata::placement::space::spare_bytes;
 use std::collections::BTreeMap;
-
-/// No replica is added that would fill a disk beyond this fraction.
-pub(super) const DISK_FILL_MAX: f64 = 0.85;
 
 pub(super) struct Assignment<'a> {
     pub model: &'a LoadModel,
     /// The node ids of each partition's replicas, as planned so far.
     replicas: Vec<Vec<i32>>,
     broker_of: BTreeMap<i32, usize>,
-    /// The bytes that each broker can still receive. Replicas that leave do not add to it, because moves finish in
-    /// any order.
+    /// The bytes that each broker can still receive.
     spare_bytes: Vec<u64>,
     moves_left: usize,
 }
@@ -22,10 +19,9 @@ pub(super) struct Assignment<'a> {
 impl<'a> Assignment<'a> {
     pub fn new(model: &'a LoadModel, max_moves: usize) -> Self {
         let brokers = model.brokers.iter();
-        let spare = brokers.clone().map(|broker| {
-            let reserve = broker.capacity_bytes as f64 * (1.0 - DISK_FILL_MAX);
-            broker.free_bytes.saturating_sub(reserve as u64)
-        });
+        let spare = brokers
+            .clone()
+            .map(|broker| spare_bytes(broker.capacity_bytes, broker.free_bytes));
         let partitions = model.partitions.iter();
         Self {
             model,

@@ -1,8 +1,9 @@
 //! The load planner on named cases and on random clusters.
 
-use super::assignment::{Assignment, DISK_FILL_MAX};
+use super::assignment::Assignment;
 use super::model::*;
 use super::planner::plan;
+use crate::metadata::placement::space::DISK_FILL_MAX;
 use logd_proto::Uuid;
 use proptest::prelude::*;
 use std::collections::BTreeSet;

@@ -35,7 +35,7 @@ impl LoadBalancer {
         max_moves: usize,
         is_pinned: impl Fn(Uuid, i32) -> bool,
     ) -> Result<LoadRebalance, LoadPlanError> {
-        let planning = self.planning.clone().lock_owned().await;
+        let planning = self.planner.planning.clone().lock_owned().await;
         let state = self.metadata.view();
         if state.features < FeatureLevel::GOSSIP {
             return Err(LoadPlanError::FeatureLevel(state.features));
@@ -77,13 +77,8 @@ impl LoadBalancer {
         let (then, now) = (&rebalance.state, self.metadata.view());
         check_no_reassignments(&now)?;
         let moves = &rebalance.plan.moves;
-        let is_unchanged = |planned: &Move| {
-            let [then, now] = [then, &now].map(|state| {
-                let topic = state.topics.get(&planned.topic.0);
-                topic.and_then(|topic| topic.target(planned.partition))
-            });
-            then == now
-        };
+        let is_unchanged =
+            |planned: &Move| planned.current_target(then) == planned.current_target(&now);
         if then.duties != now.duties || !moves.iter().all(is_unchanged) {
             return Err(LoadPlanError::Outdated);
         }

@@ -3,6 +3,7 @@
 use super::model::{BrokerCapacity, LoadModel, PartitionLoad};
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::state::ClusterState;
+use crate::reassignment::sizes::reported_space;
 use logd_base::text::plural;
 use logd_proto::Uuid;
 use logd_proto::rpc::v1::{PartitionLoadResponse, ReplicaLoad};
@@ -13,9 +14,6 @@ const OBSERVED_MS_MIN: u64 = 4_000;
 
 /// No plan is made while partitions without a usable rate hold more than this percentage of the data.
 const UNMEASURED_PERCENT_MAX: u128 = 1;
-
-/// No working broker reports more bytes, or bytes per second. The planner's sums cannot overflow below it.
-const REPORTED_BYTES_MAX: u64 = 1 << 50;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoadPlanError {
@@ -101,20 +99,14 @@ pub(super) fn build_model(
 }
 
 fn capacity(node: i32, report: &BrokerReport) -> Result<BrokerCapacity, LoadPlanError> {
-    let load = &report.load;
-    let sum = |value: fn(&ReplicaLoad) -> u64| {
-        load.replicas.iter().map(value).fold(0, u64::saturating_add)
-    };
-    let (used, rate) = (sum(|r| r.bytes), sum(|r| r.bytes_per_second));
-    let (free, total) = (load.disk_free_bytes, load.disk_total_bytes);
-    if total == 0 || free > total || used.max(rate) > REPORTED_BYTES_MAX {
+    let Some(space) = reported_space(&report.load) else {
         let reason = "its values are implausible".into();
         return Err(LoadPlanError::Unreported { node, reason });
-    }
+    };
     Ok(BrokerCapacity {
         node,
-        capacity_bytes: used.saturating_add(free),
-        free_bytes: free,
+        capacity_bytes: space.capacity_bytes,
+        free_bytes: report.load.disk_free_bytes,
         accepts_load: report.accepts_load,
     })
 }

@@ -42,6 +42,9 @@ pub(super) fn add_partitions(state: &mut ClusterState, added: Addition) -> Answe
         return Answer::Refused(Refusal::Witness(node));
     }
     let topic = Arc::make_mut(topic);
+    if added.is_manual {
+        topic.manually_placed.extend(added.first..added.end());
+    }
     topic.grown.insert(added.first, added.disks);
     topic.partitions.extend(added.partitions);
     Answer::Done

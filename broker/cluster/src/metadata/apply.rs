@@ -2,16 +2,24 @@
 
 use super::access::{alter_access_keys, alter_acls, alter_quotas, alter_users, create_first_users};
 use super::add_partitions::add_partitions;
-use super::command::{Answer, Command, PRODUCER_ID_BLOCK};
+use super::command::{Answer, Command, PRODUCER_ID_BLOCK, Refusal};
 use super::configs::{alter_brokers, alter_config, alter_group};
+use super::level::FeatureLevel;
+use super::manual_placement::{repair_targets, set_manual_targets};
 use super::mirror::apply_mirror;
 use super::recoveries::{metadata_recovered, recover};
 use super::remote::apply_remote;
+use super::stale_plans::stale_broker;
 use super::state::ClusterState;
 
 impl ClusterState {
     /// Carries out one committed command.
     pub fn apply(&mut self, command: Command) -> Answer {
+        if self.features >= FeatureLevel::REPLICA_PLACEMENT
+            && let Some(node) = stale_broker(self, &command, &[])
+        {
+            return Answer::Refused(Refusal::UnknownBroker(node));
+        }
         match command {
             Command::Found { cluster } => self.found(cluster),
             Command::RegisterBroker(info) => self.register(info, false),
@@ -45,6 +53,8 @@ impl ClusterState {
                 Answer::ProducerIds { first }
             }
             Command::SetTargets { moves } => self.set_targets(moves),
+            Command::SetManualTargets { moves } => set_manual_targets(self, moves),
+            Command::RepairTargets { repairs } => repair_targets(self, repairs),
             Command::SetReplicationFactor {
                 topic,
                 replication_factor,

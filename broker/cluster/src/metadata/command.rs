@@ -84,6 +84,14 @@ pub enum Command {
     SetTargets {
         moves: Vec<Move>,
     },
+    /// As `SetTargets`, and records that an operator chose the brokers.
+    SetManualTargets {
+        moves: Vec<Move>,
+    },
+    /// As `SetTargets`, for those partitions that nobody has changed since the repair was planned.
+    RepairTargets {
+        repairs: Vec<PlacementRepair>,
+    },
     /// Records how many replicas a topic should have, for later rebalancing.
     SetReplicationFactor {
         topic: TopicId,
@@ -340,6 +348,8 @@ pub struct TopicRecord {
     pub moves: BTreeMap<i32, Vec<i32>>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub moved: BTreeSet<i32>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub manually_placed: BTreeSet<i32>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub grown: BTreeMap<i32, BTreeMap<i32, u64>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -365,6 +375,7 @@ impl TopicRecord {
             disks: BTreeMap::new(),
             moves: BTreeMap::new(),
             moved: BTreeSet::new(),
+            manually_placed: BTreeSet::new(),
             grown: BTreeMap::new(),
             recoveries: BTreeMap::new(),
             epochs_after: 0,
@@ -433,12 +444,23 @@ pub struct Addition {
     pub partitions: Vec<Vec<i32>>,
     /// The disks that those brokers have: they found the new groups.
     pub disks: BTreeMap<i32, u64>,
+    /// An operator chose the brokers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_manual: bool,
 }
 
 impl Addition {
     pub(crate) fn end(&self) -> i32 {
         self.first + self.partitions.len() as i32
     }
+}
+
+/// An automatic reassignment, with the replicas and the topic's chosen replication factor that it was planned from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlacementRepair {
+    pub change: Move,
+    pub replicas: Vec<i32>,
+    pub replication: Option<i16>,
 }
 
 /// Replicas that a partition should have.

@@ -9,6 +9,7 @@
 
 use super::command::{Alteration, Answer, Command, ConfigChange, Refusal};
 use super::level::{AboveLevel, FeatureLevel};
+use super::manual_placement::protect_earlier_placements;
 use super::state::ClusterState;
 use logd_base::config::topic as topic_config;
 use logd_proto::collect::CollectBTree;
@@ -34,6 +35,7 @@ fn broker_setting_since(name: &str) -> FeatureLevel {
         ("group.share.", FeatureLevel::SHARE_GROUPS),
         ("errors.deadletterqueue.", FeatureLevel::SHARE_GROUPS),
         ("max.connection.creation.rate", FeatureLevel::ALL_QUOTAS),
+        ("logd.balance.repair", FeatureLevel::REPLICA_PLACEMENT),
         ("logd.balance.", FeatureLevel::GOSSIP),
         ("group.consumer.", FeatureLevel::CONSUMER_PROTOCOL),
     ];
@@ -63,6 +65,11 @@ impl Command {
             Command::Mirror(_) => FeatureLevel::MIRRORING,
             Command::Remote(command) => command.since(),
             Command::Recover(forced) if forced.recovery.manifest.is_some() => FeatureLevel::TIERED_STORAGE,
+            Command::SetManualTargets { .. } | Command::RepairTargets { .. } => FeatureLevel::REPLICA_PLACEMENT,
+            Command::AddPartitions(added) if added.is_manual => FeatureLevel::REPLICA_PLACEMENT,
+            Command::CreateTopic(topic) if !topic.manually_placed.is_empty() => {
+                taken_since(topic.overrides.iter()).max(FeatureLevel::REPLICA_PLACEMENT)
+            }
             Command::Found { .. }
             | Command::RegisterBroker(_)
             | Command::DeleteTopic { epoch: ..=0, .. }
@@ -245,6 +252,11 @@ impl ClusterState {
         }
         if *starts != self.starts() {
             return Answer::Refused(Refusal::OtherBrokers);
+        }
+        if self.features < FeatureLevel::REPLICA_PLACEMENT
+            && level >= FeatureLevel::REPLICA_PLACEMENT
+        {
+            protect_earlier_placements(self);
         }
         self.features = level;
         // From now on every state says this, even if an older build passed it on.

@@ -93,6 +93,12 @@ pub struct Headroom {
     baseline: CountsByBroker,
 }
 
+/// Ranks all brokers alike.
+pub static EVEN_HEADROOM: Headroom = Headroom {
+    shares: BTreeMap::new(),
+    baseline: BTreeMap::new(),
+};
+
 impl Headroom {
     pub fn new(
         brokers: &BTreeMap<i32, Resources>,

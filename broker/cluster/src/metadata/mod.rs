@@ -15,6 +15,7 @@ pub(super) mod features;
 pub(super) mod headroom;
 pub(super) mod level;
 pub(super) mod machine;
+mod manual_placement;
 mod mirror;
 pub(super) mod mirror_state;
 pub(super) mod placement;

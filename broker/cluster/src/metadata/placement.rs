@@ -6,11 +6,16 @@
 //! drained or leaves gets nothing.
 
 mod layout;
+mod obstacle;
+pub(crate) mod space;
 mod spread;
 
 pub(crate) use layout::{Constraints, Layout};
+pub use obstacle::PlacementObstacle;
+pub(crate) use space::{BrokerSpace, ClusterSpace};
 pub(crate) use spread::MoveCost;
 
+use super::command::Duty;
 use super::headroom::Headroom;
 use super::state::{ClusterState, Topic};
 
@@ -21,6 +26,24 @@ pub(crate) const USUAL_REPLICATION: usize = 3;
 pub enum PlacementError {
     #[error("replication factor {wanted} is larger than the number of brokers, {brokers}")]
     TooFewBrokers { wanted: usize, brokers: usize },
+}
+
+/// The replication factor of a topic whose creator chooses none.
+pub(crate) fn default_replication(state: &ClusterState, configured: i16) -> i16 {
+    match (configured, state.data_brokers().count()) {
+        (0, USUAL_REPLICATION..) => USUAL_REPLICATION as i16,
+        (0, 2) if !state.witnesses.is_empty() => 2,
+        (0, _) => 1,
+        (configured, _) => configured,
+    }
+}
+
+/// The brokers that hold partitions in the long run, including those that are down or drained.
+pub(crate) fn staying_brokers(state: &ClusterState) -> Vec<i32> {
+    let nodes = state.brokers.keys().copied();
+    nodes
+        .filter(|node| !state.is_witness(*node) && state.duty(*node) != Duty::Leaving)
+        .collect()
 }
 
 /// Places `partitions` times `replication` replicas of a new topic, or of new partitions of `topic`.
@@ -47,8 +70,8 @@ pub fn place(
     let first = topic.map_or(0, |topic| topic.partitions.len());
     for index in first..first + partitions {
         let list = layout.open(topic, index as i32, Constraints::default());
-        layout.grow(list, replication);
         // Brokers that are down get what the others cannot hold.
+        let _ = layout.grow(list, replication);
         for position in layout.replicas(list).len()..replication {
             if let Some(node) = layout.choose_among(list, position, &accepting) {
                 layout.put(list, position, node);

@@ -81,6 +81,7 @@ pub(super) fn recover(state: &mut ClusterState, forced: Forced) -> Answer {
     }
     *slot = forced.target;
     topic.moved.insert(index);
+    topic.manually_placed.remove(&index);
     topic.recoveries.insert(index, recovery);
     Arc::make_mut(&mut state.failovers).remove_partition(forced.topic, index);
     Answer::Done

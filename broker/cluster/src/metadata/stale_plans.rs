@@ -1,6 +1,7 @@
 //! Detects replica assignments that were planned before a broker was removed, or its disk replaced.
 //!
-//! The controller checks before it appends a command. A check in `apply` would make the state differ between releases.
+//! From feature level 16, `apply` checks, so the order of the log decides. Below it that would make the state differ between
+//! releases. There the controller checks before it appends a command, and can miss changes that it has yet to apply.
 
 use super::command::{Command, MirrorCommand, RemoteCommand, TopicRecord};
 use super::state::ClusterState;
@@ -53,7 +54,8 @@ pub(crate) fn stale_broker(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::command::{Addition, Duty, TopicId};
+    use crate::metadata::command::{Addition, Answer, BrokerInfo, Duty, Refusal, TopicId};
+    use crate::metadata::level::FeatureLevel;
     use crate::metadata::register::tests::broker;
     use crate::metadata::targets::tests::cluster;
     use logd_proto::Uuid;
@@ -75,8 +77,44 @@ mod tests {
                 first: 1,
                 partitions: record.partitions,
                 disks: record.disks,
+                is_manual: false,
             }),
         ]
+    }
+
+    #[test]
+    fn a_plan_that_a_removal_or_a_new_disk_overtakes_in_the_log_is_refused() {
+        let (node, features) = (4, FeatureLevel::REPLICA_PLACEMENT);
+        let removal = vec![
+            Command::SetDuty {
+                node,
+                duty: Duty::Leaving,
+            },
+            Command::RemoveBroker { node },
+        ];
+        let new_disk = vec![Command::RegisterBroker(BrokerInfo {
+            features,
+            ..broker(41, 1, "b4:1")
+        })];
+        for overtaking in [removal, new_disk] {
+            let mut state = cluster(&[1]);
+            state.features = features;
+            for command in overtaking {
+                state.apply(command);
+            }
+            let before = state.clone();
+            for plan in plans() {
+                assert_eq!(
+                    state.apply(plan),
+                    Answer::Refused(Refusal::UnknownBroker(node))
+                );
+            }
+            assert_eq!(state, before);
+
+            state.features = FeatureLevel::new(15);
+            let [create, ..] = plans();
+            assert_eq!(state.apply(create), Answer::Done, "as in earlier releases");
+        }
     }
 
     #[test]

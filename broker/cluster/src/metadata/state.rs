@@ -38,6 +38,8 @@ pub struct Topic {
     /// Partitions whose replicas have ever been changed. Their groups exist, so no disk founds them
     /// again, even if it has forgotten everything.
     pub moved: BTreeSet<i32>,
+    /// Partitions whose brokers an operator chose. No automatic repair changes them.
+    pub manually_placed: BTreeSet<i32>,
     /// As `disks`, for the partitions from this number on, which were added later.
     pub grown: BTreeMap<i32, BTreeMap<i32, u64>>,
     /// Partitions that were recovered by force, and the last time of each.
@@ -384,6 +386,7 @@ fn to_topic(record: TopicRecord) -> Result<Topic, String> {
         disks: record.disks,
         moves: record.moves,
         moved: record.moved,
+        manually_placed: record.manually_placed,
         grown: record.grown,
         recoveries: record.recoveries,
         epochs_after: record.epochs_after,
@@ -403,6 +406,7 @@ fn to_record(topic: &Topic) -> TopicRecord {
         disks: topic.disks.clone(),
         moves: topic.moves.clone(),
         moved: topic.moved.clone(),
+        manually_placed: topic.manually_placed.clone(),
         grown: topic.grown.clone(),
         recoveries: topic.recoveries.clone(),
         epochs_after: topic.epochs_after,

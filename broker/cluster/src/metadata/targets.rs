@@ -54,6 +54,23 @@ impl Topic {
     }
 }
 
+impl Move {
+    /// The replicas that `state` assigns to this move's partition.
+    pub(crate) fn current_target<'a>(&self, state: &'a ClusterState) -> Option<&'a Vec<i32>> {
+        state.topics.get(&self.topic.0)?.target(self.partition)
+    }
+
+    /// The brokers that this move adds to those.
+    pub(crate) fn added_brokers(&self, state: &ClusterState) -> Vec<i32> {
+        let (mut added, current) = (
+            self.target.clone().unwrap_or_default(),
+            self.current_target(state),
+        );
+        added.retain(|node| current.is_none_or(|current| !current.contains(node)));
+        added
+    }
+}
+
 impl ClusterState {
     /// Everything that moves: topic, partition.
     pub fn moving(&self) -> impl Iterator<Item = (&Arc<Topic>, i32)> {
@@ -68,7 +85,7 @@ impl ClusterState {
         }
     }
 
-    fn set_target(&mut self, wanted: Move) -> Result<(), MoveRefusal> {
+    pub(super) fn set_target(&mut self, wanted: Move) -> Result<(), MoveRefusal> {
         let index = wanted.partition;
         let topic = self.topics.get(&wanted.topic.0);
         let topic = topic.ok_or(MoveRefusal::UnknownPartition)?;
@@ -98,6 +115,7 @@ impl ClusterState {
         } else if set(&target) != set(&now) {
             topic.moves.entry(index).or_insert(now);
             topic.moved.insert(index);
+            topic.manually_placed.remove(&index);
         }
         if let Some(slot) = topic.partitions.get_mut(index as usize) {
             *slot = target;

@@ -2,6 +2,10 @@
 
 pub(super) mod copies;
 pub(super) mod moves;
+pub(super) mod plan;
+pub(super) mod planner;
 pub(super) mod rebalance;
+pub(super) mod repair;
+pub(super) mod sizes;
 pub(super) mod slots;
 pub(super) mod voters;

@@ -2,62 +2,137 @@
 //! Pure.
 //!
 //! Promise: no partition gets fewer replicas on live brokers than before, or in fewer racks. After
-//! a plan is carried out, the next one is empty.
+//! a plan is carried out, the next one is empty, unless disk space held it back.
 //! A plan adds replicas where a topic has too few, moves those apart that share a rack needlessly,
 //! and spreads replicas, leaders and successors evenly (`placement`).
 //! Not here: carrying it out (`moves`), one after the other.
 
-use crate::metadata::command::Move;
-use crate::metadata::headroom::Headroom;
-use crate::metadata::placement::{Constraints, Layout, MoveCost, USUAL_REPLICATION};
+use super::plan::{PlanInput, ReassignmentPlan};
+use crate::metadata::command::{Command, Move};
+use crate::metadata::placement::{
+    ClusterSpace, Constraints, Layout, MoveCost, PlacementObstacle, USUAL_REPLICATION,
+    staying_brokers,
+};
 use crate::metadata::state::{ClusterState, Topic};
+use std::cmp::Reverse;
 
 type Alive<'a> = &'a dyn Fn(i32) -> bool;
 
-/// The moves to make. `default_replication` is for topics for which nobody asked for a number; 0
-/// for the usual one.
-pub fn plan(state: &ClusterState, alive: Alive, default_replication: i16) -> Vec<Move> {
-    let by_count = Headroom::default();
-    let mut layout = Layout::new(state, alive, &by_count);
+#[derive(Debug, Default)]
+pub struct RebalancePlan {
+    pub moves: Vec<Move>,
+    /// The further moves that an even spread would take.
+    pub refused: Vec<(Move, PlacementObstacle)>,
+}
+
+/// Plans a rebalance by count. `default_replication` is for topics for which nobody asked for a number; 0 for the usual one.
+pub fn plan_rebalance(input: &PlanInput, default_replication: i16) -> RebalancePlan {
+    let plan = |state: &ClusterState, space| {
+        level(
+            state,
+            &|node| input.is_healthy(node),
+            space,
+            default_replication,
+        )
+    };
+    let moves = plan(&input.state, None);
+    let Some(space) = input
+        .space
+        .as_ref()
+        .filter(|space| !all_fit(&input.state, space, &moves))
+    else {
+        return RebalancePlan {
+            moves,
+            refused: Vec::new(),
+        };
+    };
+    let (moves, mut after) = (plan(&input.state, Some(space)), (*input.state).clone());
+    after.apply(Command::SetTargets {
+        moves: moves.clone(),
+    });
+    let refused = plan(&after, None).into_iter().filter_map(|wanted| {
+        let (key, brokers) = (
+            (wanted.topic.0, wanted.partition),
+            wanted.added_brokers(&after),
+        );
+        let mut silent = brokers.clone();
+        silent.retain(|node| !space.brokers.contains_key(node));
+        let obstacle = match space.partition_bytes.get(&key) {
+            _ if brokers.is_empty() => return None,
+            _ if !silent.is_empty() => PlacementObstacle::BrokersUnavailable(silent),
+            None if input.leaderless.contains(&key) => PlacementObstacle::Leaderless,
+            None => PlacementObstacle::SizeUnknown,
+            Some(bytes) => PlacementObstacle::NoSpace {
+                missing_bytes: bytes * brokers.len() as u64,
+                brokers,
+            },
+        };
+        Some((wanted, obstacle))
+    });
+    RebalancePlan {
+        moves,
+        refused: refused.collect(),
+    }
+}
+
+fn all_fit(state: &ClusterState, space: &ClusterSpace, moves: &[Move]) -> bool {
+    let mut disks = space.brokers.clone();
+    for planned in moves {
+        let bytes = space
+            .partition_bytes
+            .get(&(planned.topic.0, planned.partition));
+        for node in planned.added_brokers(state) {
+            match (bytes, disks.get_mut(&node)) {
+                (Some(bytes), Some(disk)) if *bytes <= disk.spare_bytes() => {
+                    disk.used_bytes += bytes
+                }
+                _ => return false,
+            }
+        }
+    }
+    true
+}
+
+fn level(
+    state: &ClusterState,
+    alive: Alive,
+    space: Option<&ClusterSpace>,
+    default_replication: i16,
+) -> Vec<Move> {
+    let mut layout = Layout::within(state, alive, space).by_count();
     for topic in state.topics.values() {
         let wanted = wanted(topic, default_replication, layout.usable().len());
         for index in 0..topic.partitions.len() as i32 {
             let list = layout.open(Some(topic), index, Constraints::default());
-            layout.grow(list, wanted);
-            spread_over_racks(&mut layout, list);
+            // The caller finds what is left undone by planning again without limits.
+            let _ = layout.grow_fully(list, wanted);
+            let _ = layout.spread_over_racks(list);
         }
     }
     layout.spread(MoveCost::CopiesData);
     layout.into_moves()
 }
 
-/// Replicas that share a rack go to one that has fewer of them, if there is one.
-fn spread_over_racks(layout: &mut Layout, list: usize) {
-    // The last of the list first: the preferred leader stays if it can.
-    for position in (0..layout.replicas(list).len()).rev() {
-        let replicas = layout.replicas(list);
-        let from = replicas[position];
-        let in_rack = |node| layout.count_in_rack(node, replicas, Some(from));
-        if in_rack(from) > 0
-            && layout.usable().contains(&from)
-            && let Some(to) = layout.choose(list, position)
-            && in_rack(to) < in_rack(from)
-        {
-            layout.put(list, position, to);
-        }
-    }
-}
-
-/// The moves that empty a broker. Partitions that fit nowhere else stay. No other broker loses a replica or a
-/// preferred leadership.
-pub fn evacuate(state: &ClusterState, node: i32, alive: Alive, headroom: Headroom) -> Vec<Move> {
-    let mut layout = Layout::new(state, &|n| n != node && alive(n), &headroom);
+/// The moves that empty a broker. No other broker loses a replica or a preferred leadership.
+///
+/// A live broker's replicas wait for a broker in a suitable rack. Those of a dead one take any rack if they must,
+/// because their partitions lack a copy meanwhile.
+pub fn evacuate(input: &PlanInput, node: i32) -> ReassignmentPlan {
+    let (state, mut plan) = (&*input.state, ReassignmentPlan::default());
+    let mut layout = Layout::within(
+        state,
+        &|n| n != node && input.is_alive(n),
+        input.space.as_ref(),
+    );
+    let mut leaving = Vec::new();
     for topic in state.topics.values() {
         for (replicas, index) in topic.partitions.iter().zip(0..) {
             let Some(position) = replicas.iter().position(|n| *n == node) else {
                 continue;
             };
-            if layout.usable().iter().all(|n| replicas.contains(n)) {
+            // It may never have had a leader, and no replica bootstraps the Raft group of a reassigned partition.
+            if input.leaderless.contains(&(topic.id, index)) {
+                plan.block(topic, index, PlacementObstacle::Leaderless);
                 continue;
             }
             let constraints = Constraints {
@@ -65,24 +140,38 @@ pub fn evacuate(state: &ClusterState, node: i32, alive: Alive, headroom: Headroo
                 destinations: None,
                 keeps_leader: position > 0,
             };
-            let list = layout.open(Some(topic), index, constraints);
-            if let Some(to) = layout.choose(list, position) {
-                layout.put(list, position, to);
-            }
-            if position == 0 {
-                layout.choose_leader_by_load(list);
-            }
+            leaving.push((
+                layout.open(Some(topic), index, constraints),
+                position,
+                topic,
+                index,
+            ));
+        }
+    }
+    // The small partitions fill the gaps that the large ones leave.
+    leaving.sort_by_key(|(list, ..)| Reverse(layout.bytes(*list)));
+    let staying = staying_brokers(state);
+    for (list, position, topic, index) in leaving {
+        let candidates = match input.is_alive(node) {
+            true => layout.in_suitable_racks(list, position, &staying),
+            false => staying.clone(),
+        };
+        if let Err(obstacle) = layout.assign(list, position, &candidates) {
+            plan.block(topic, index, obstacle);
         }
     }
     layout.spread(MoveCost::Free);
-    layout.into_moves()
+    plan.moves = layout.into_moves();
+    // Blocked partitions keep their order.
+    plan.moves
+        .retain(|planned| !planned.added_brokers(state).is_empty());
+    plan
 }
 
 /// Reorders the followers in another planner's moves, so that each broker's successors are spread. The moves of one
 /// topic must be adjacent.
 pub fn spread_successors(state: &ClusterState, moves: Vec<Move>) -> Vec<Move> {
-    let by_count = Headroom::default();
-    let mut layout = Layout::new(state, &|_| true, &by_count);
+    let mut layout = Layout::within(state, &|_| true, None);
     for planned in moves {
         if let (Some(topic), Some(target)) = (state.topics.get(&planned.topic.0), planned.target) {
             let constraints = Constraints {
@@ -109,13 +198,12 @@ pub fn refill(
     alive: Alive,
     default_replication: i16,
 ) -> Vec<i32> {
-    let by_count = Headroom::default();
-    let mut layout = Layout::new(state, alive, &by_count);
+    let mut layout = Layout::within(state, alive, None);
     let list = layout.open(Some(topic), index, Constraints::default());
     let before = layout.replicas(list).iter().copied();
     let stay = before.filter(|n| *n != survivor && layout.usable().contains(n));
     layout.set(list, std::iter::once(survivor).chain(stay).collect());
-    layout.grow(list, wish(topic, default_replication));
+    let _ = layout.grow(list, wish(topic, default_replication));
     layout.replicas(list).to_vec()
 }
 
@@ -143,3 +231,11 @@ mod tests;
 #[cfg(test)]
 #[path = "spread_tests.rs"]
 mod spread_tests;
+
+#[cfg(test)]
+#[path = "space_tests.rs"]
+mod space_tests;
+
+#[cfg(test)]
+#[path = "repair_tests.rs"]
+mod repair_tests;

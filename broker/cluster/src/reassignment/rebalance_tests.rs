@@ -2,11 +2,28 @@
 
 use super::*;
 use crate::metadata::command::{BrokerInfo, Command, Duty, Move, TopicRecord};
-use crate::metadata::headroom::{Resources, count_replicas};
 use crate::metadata::register;
 use logd_proto::Uuid;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
+
+/// A cluster whose disks are not measured.
+pub(super) fn input(state: &ClusterState, alive: Alive) -> PlanInput {
+    PlanInput {
+        state: state.clone().into(),
+        dead_brokers: state
+            .brokers
+            .keys()
+            .copied()
+            .filter(|n| !alive(*n))
+            .collect(),
+        ..PlanInput::default()
+    }
+}
+
+pub(super) fn plan(state: &ClusterState, alive: Alive, default_replication: i16) -> Vec<Move> {
+    plan_rebalance(&input(state, alive), default_replication).moves
+}
 
 fn broker(id: i32, rack: Option<u8>) -> BrokerInfo {
     BrokerInfo {
@@ -80,22 +97,6 @@ fn a_new_broker_takes_its_share_with_the_fewest_moves() {
 }
 
 #[test]
-fn a_broker_is_emptied_in_proportion_to_free_space() {
-    let mut s = cluster(&[None; 3], vec![topic(1, vec![vec![1]; 8], Some(1))]);
-    let resources = [(2, 100), (3, 300)].map(|(node, free_bytes)| {
-        let resources = Resources {
-            free_bytes,
-            bytes_in_per_second: 0,
-        };
-        (node, resources)
-    });
-    let headroom = Headroom::new(&resources.into(), || count_replicas(&s));
-    let moves = evacuate(&s, 1, &|_| true, headroom);
-    carry_out(&mut s, moves);
-    assert_eq!(counts(&s).0, [0, 2, 6]);
-}
-
-#[test]
 fn replicas_that_share_a_rack_are_parted() {
     let racks = [Some(1), Some(1), Some(2), Some(2)];
     let mut s = cluster(
@@ -127,7 +128,7 @@ fn a_broker_that_leaves_is_emptied_as_far_as_there_is_room() {
     let mut s = cluster(&[None; 4], vec![topic(1, partitions, None)]);
     let (node, duty) = (1, Duty::Leaving);
     s.apply(Command::SetDuty { node, duty });
-    let moves = evacuate(&s, 1, &|_| true, Headroom::default());
+    let moves = evacuate(&input(&s, &|_| true), 1).moves;
     assert_eq!(moves.len(), 2, "{moves:?}");
     carry_out(&mut s, moves);
     let left = s.topics.values().flat_map(|t| &t.partitions);
@@ -135,7 +136,7 @@ fn a_broker_that_leaves_is_emptied_as_far_as_there_is_room() {
 }
 
 prop_compose! {
-    fn clusters()(brokers in 1..7i32)(
+    pub(super) fn clusters()(brokers in 1..7i32)(
         racks in prop::collection::vec(prop::option::of(0..3u8), brokers as usize),
         dead in prop::collection::btree_set(1..=brokers, 0..=(brokers as usize / 2)),
         duties in prop::collection::vec(0..6u8, brokers as usize),
@@ -186,7 +187,7 @@ proptest! {
     #[test]
     fn an_evacuation_takes_nothing_away_but_the_one((before, dead) in clusters(), node in 1..7i32) {
         let alive = |n: i32| !dead.contains(&n);
-        for m in evacuate(&before, node, &alive, Headroom::default()) {
+        for m in evacuate(&input(&before, &alive), node).moves {
             let (old, new) = (before.topics[&m.topic.0].target(m.partition).unwrap(), m.target.unwrap());
             prop_assert!(old.contains(&node) && !new.contains(&node));
             prop_assert_eq!(old.len(), new.len());

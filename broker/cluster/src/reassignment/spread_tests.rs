@@ -1,8 +1,9 @@
 //! How evenly new topics, rebalances and evacuations spread replicas, leaders and successors.
 
-use super::tests::{carry_out, cluster, racks_of, topic};
+use super::tests::{carry_out, cluster, input, plan, racks_of, topic};
 use super::*;
 use crate::metadata::command::{Command, TopicId};
+use crate::metadata::headroom::Headroom;
 use crate::metadata::placement::place;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -16,7 +17,7 @@ fn add_topic(state: &mut ClusterState, lists: Lists) {
     state.apply(Command::CreateTopic(record));
 }
 
-fn create(state: &mut ClusterState, partitions: usize, replication: usize) {
+pub(super) fn create(state: &mut ClusterState, partitions: usize, replication: usize) {
     let by_count = Headroom::default();
     let lists = place(state, None, partitions, replication, &|_| true, &by_count);
     add_topic(state, lists.unwrap());
@@ -45,7 +46,7 @@ fn create_by_totals(state: &mut ClusterState, partitions: usize, replication: us
 }
 
 /// The same topics on more brokers.
-fn enlarged(state: &ClusterState, racks: &[Option<u8>]) -> ClusterState {
+pub(super) fn enlarged(state: &ClusterState, racks: &[Option<u8>]) -> ClusterState {
     let mut larger = cluster(racks, Vec::new());
     for topic in state.topics.values() {
         add_topic(&mut larger, topic.partitions.clone());
@@ -53,7 +54,7 @@ fn enlarged(state: &ClusterState, racks: &[Option<u8>]) -> ClusterState {
     larger
 }
 
-fn all_lists(state: &ClusterState) -> Lists {
+pub(super) fn all_lists(state: &ClusterState) -> Lists {
     let topics = state.topics.values();
     topics.flat_map(|t| t.partitions.clone()).collect()
 }
@@ -306,7 +307,7 @@ proptest! {
             create(&mut state, partitions, replication);
         }
         let before = all_lists(&state);
-        let moves = evacuate(&state, brokers, &|_| true, Headroom::default());
+        let moves = evacuate(&input(&state, &|_| true), brokers).moves;
         carry_out(&mut state, moves);
         for (old, new) in before.iter().zip(all_lists(&state)) {
             prop_assert!(old.iter().all(|n| new.contains(n) == (*n != brokers)));

@@ -151,7 +151,7 @@ pub fn create_topic(error: &CreateTopicError) -> ErrorCode {
         CreateTopicError::TooMuchAtOnce(_) => ErrorCode::PolicyViolation,
         CreateTopicError::Quota(_) => ErrorCode::ThrottlingQuotaExceeded,
         CreateTopicError::AboveLevel(_) => ErrorCode::UnsupportedVersion,
-        CreateTopicError::TimedOut => ErrorCode::RequestTimedOut,
+        CreateTopicError::TimedOut { .. } => ErrorCode::RequestTimedOut,
         CreateTopicError::Unavailable(_) => ErrorCode::NotController,
     }
 }
@@ -167,7 +167,9 @@ pub fn reassign(error: &MoveError) -> ErrorCode {
     match error {
         MoveError::Refused(MoveRefusal::UnknownPartition) => ErrorCode::UnknownTopicOrPartition,
         MoveError::Refused(MoveRefusal::NotMoving) => ErrorCode::NoReassignmentInProgress,
-        MoveError::Refused(MoveRefusal::Invalid(_)) => ErrorCode::InvalidReplicaAssignment,
+        MoveError::Refused(MoveRefusal::Invalid(_)) | MoveError::Blocked(_) => {
+            ErrorCode::InvalidReplicaAssignment
+        }
         MoveError::OtherWidth { .. } => ErrorCode::InvalidReplicationFactor,
         MoveError::Leaderless => ErrorCode::LeaderNotAvailable,
         MoveError::Unavailable(_) => ErrorCode::NotController,
@@ -275,9 +277,9 @@ pub fn unregister(error: &UnregisterError) -> ErrorCode {
             ErrorCode::BrokerIdNotRegistered
         }
         UnregisterError::StillNeeded { .. }
-        | UnregisterError::Duty(DutyError::NoRoom { .. } | DutyError::Last(_)) => {
-            ErrorCode::PolicyViolation
-        }
+        | UnregisterError::Duty(
+            DutyError::NoRoom { .. } | DutyError::NoSpace { .. } | DutyError::Last(_),
+        ) => ErrorCode::PolicyViolation,
         UnregisterError::Duty(DutyError::Unavailable(_)) => ErrorCode::NotController,
         UnregisterError::NotYet(_) => ErrorCode::RequestTimedOut,
     }

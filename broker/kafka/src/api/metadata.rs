@@ -241,7 +241,7 @@ async fn create(
             },
             None
             | Some(Err(
-                CreateTopicError::TimedOut
+                CreateTopicError::TimedOut { .. }
                 | CreateTopicError::Unavailable(_)
                 | CreateTopicError::Quota(_)
                 | CreateTopicError::TooMuchAtOnce(_),

@@ -256,6 +256,11 @@ impl Operator {
         {
             return Some(self.delete(cluster, *id));
         }
+        // A decommissioning waits for a drained broker whose rack the replicas need.
+        let with_duty = |duty| state.duties.keys().find(|node| state.duty(**node) == duty);
+        if let Some(drained) = with_duty(Duty::Leaving).and(with_duty(Duty::Draining)) {
+            return Some(set_duty(cluster, *drained, Duty::Active));
+        }
         let widest = state
             .topics
             .values()

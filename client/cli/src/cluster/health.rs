@@ -19,6 +19,7 @@ use crate::disk_alarms::{self, DiskAlarms};
 use crate::failover::{self, FailoverReplica};
 use crate::mirror::health::MirrorHealth;
 use crate::operator::Operator;
+use crate::placement::{self, PlacementWarning};
 use crate::watch::{Step, changes, until_over};
 
 /// Most names shown of each kind; a cluster that has lost half its brokers has thousands.
@@ -77,6 +78,8 @@ struct Health {
     /// Partitions that run on a single copy, or cannot fail over.
     failovers: Vec<FailoverReplica>,
     moving: u32,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    placement: Vec<PlacementWarning>,
     #[serde(skip_serializing_if = "Option::is_none")]
     remote: Option<RemoteHealth>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -120,6 +123,7 @@ impl From<api::HealthResponse> for Health {
             stalled: stalled.collect(),
             failovers: Vec::new(),
             moving: told.moving,
+            placement: Vec::new(),
             remote: None,
             mirrors: None,
         }
@@ -296,6 +300,9 @@ impl Shown for Health {
                 row(check, true, format!("{}{more}", first.summary()));
             }
         }
+        for (check, detail) in placement::summarize(&self.placement) {
+            table.row([check, "warn".to_owned(), detail]);
+        }
         if let Some(remote) = &self.remote {
             table.row(remote.cells());
         }
@@ -321,6 +328,7 @@ async fn look(context: &Context, operator: &mut Operator) -> Result<Health, Fail
         health.failovers = failover::list(operator, None).await;
     }
     health.disk_alarms = disk_alarms::fetch(context, operator, &health.slow_disks).await;
+    health.placement = placement::fetch(operator).await;
     health.remote = RemoteHealth::fetch(operator).await;
     health.mirrors = MirrorHealth::fetch(operator).await;
     Ok(health)
@@ -411,6 +419,7 @@ mod tests {
             stalled: vec![],
             failovers: vec![],
             moving: 1,
+            placement: vec![],
             remote: None,
             mirrors: None,
         }
@@ -447,6 +456,23 @@ moves     ok     1 move under way
         assert_eq!(well().table(), table);
         assert_eq!(well().exit(), Exit::Done);
         assert_eq!(well().summary(), "healthy");
+    }
+
+    #[test]
+    fn placement_warnings_are_limited_and_leave_the_cluster_healthy() {
+        let warning = PlacementWarning {
+            kind: "racks".into(),
+            detail: "exposed".into(),
+            ..PlacementWarning::default()
+        };
+        let health = Health {
+            placement: vec![warning; 7],
+            ..well()
+        };
+        let table = health.table();
+        assert_eq!(table.matches("racks     warn   exposed\n").count(), 5);
+        assert!(table.contains("racks     warn   2 more"), "{table}");
+        assert_eq!(health.exit(), Exit::Done);
     }
 
     #[test]

@@ -20,6 +20,7 @@ use serde::Serialize;
 use crate::backup::health::RemoteHealth;
 use crate::mirror::health::MirrorHealth;
 use crate::operator::{Operator, Rpc};
+use crate::placement;
 
 /// A broker that needs longer than this to answer is a finding.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -70,12 +71,26 @@ async fn copy_warnings(operator: &mut Operator) -> Vec<Finding> {
     findings.collect()
 }
 
+/// Each text includes its remedy.
+async fn placement_warnings(operator: &mut Operator) -> Vec<Finding> {
+    let rows = placement::summarize(&placement::fetch(operator).await);
+    let findings = rows.into_iter().map(|(_, detail)| Finding {
+        check: "placement",
+        state: State::Warn,
+        detail,
+        advice: None,
+    });
+    findings.collect()
+}
+
 pub async fn run(context: &Context, rpc: Rpc) -> Result<Exit, Failure> {
     let within = context.timeout_or(PATIENCE);
     let facts = facts::gather(context, Operator::new(context, rpc.clone()), within).await;
     let mut checks = checks::all(&facts);
     if facts.cluster.is_ok() {
-        checks.extend(copy_warnings(&mut Operator::new(context, rpc)).await);
+        let mut operator = Operator::new(context, rpc);
+        checks.extend(placement_warnings(&mut operator).await);
+        checks.extend(copy_warnings(&mut operator).await);
     }
     let healthy = checks.iter().all(|found| found.state != State::Bad);
     context.out.show(&Diagnosis { healthy, checks })?;

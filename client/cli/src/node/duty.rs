@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use super::show::find;
 use crate::operator::Operator;
+use crate::placement;
 use crate::watch::{Step, until_over};
 
 /// A broker may hold much data.
@@ -156,22 +157,33 @@ pub(super) async fn decommission(
     });
     asked.await?;
     if !options.watch {
+        for obstacle in decommission_obstacles(operator, node_id).await {
+            context.out.warn(&obstacle);
+        }
         return show(context, node_id, "decommissioning");
     }
     watch(context, operator, &what, async |operator| {
         let cluster = operator.cluster().await?;
         let moving = cluster.moving;
-        Ok(match find(cluster, node_id) {
-            Err(_) => Step::Over(()),
-            Ok(left) => Step::Going(format!(
-                "node {node_id} is still assigned {}; {} in progress",
-                count(left.replicas.into(), "replica"),
-                count(moving.into(), "move")
-            )),
-        })
+        let Ok(left) = find(cluster, node_id) else {
+            return Ok(Step::Over(()));
+        };
+        let mut progress = vec![format!(
+            "node {node_id} is still assigned {}; {} in progress",
+            count(left.replicas.into(), "replica"),
+            count(moving.into(), "move")
+        )];
+        progress.extend(decommission_obstacles(operator, node_id).await);
+        Ok(Step::Going(progress.join("; ")))
     })
     .await?;
     show(context, node_id, "decommissioned")
+}
+
+async fn decommission_obstacles(operator: &mut Operator, node_id: i32) -> Vec<String> {
+    let warnings = placement::fetch(operator).await.into_iter();
+    let own = warnings.filter(|warning| warning.node == Some(node_id));
+    own.map(|warning| warning.detail).collect()
 }
 
 async fn watch(

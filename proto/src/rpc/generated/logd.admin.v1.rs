@@ -432,6 +432,38 @@ pub struct BlockedTask {
     #[prost(string, tag = "5")]
     pub detail: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListPlacementProblemsRequest {
+    /// The broker does not ask the controller.
+    #[prost(bool, tag = "1")]
+    pub local: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListPlacementProblemsResponse {
+    /// At most 1,000, grouped by kind.
+    #[prost(message, repeated, tag = "1")]
+    pub problems: ::prost::alloc::vec::Vec<PlacementProblem>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlacementProblem {
+    /// "racks", "internal" or "decommission". Later releases may add others.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub topic: ::core::option::Option<::prost::alloc::string::String>,
+    /// The broker whose decommissioning waits.
+    #[prost(int32, optional, tag = "3")]
+    pub node_id: ::core::option::Option<i32>,
+    /// How many partitions are affected; 0 if that is unknown.
+    #[prost(uint32, tag = "4")]
+    pub partitions: u32,
+    /// The controller leaves the problem to an operator.
+    #[prost(bool, tag = "5")]
+    pub manual: bool,
+    /// For display only.
+    #[prost(string, tag = "6")]
+    pub detail: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FailedReplica {
     #[prost(string, tag = "1")]
@@ -1048,6 +1080,31 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "ListCopies"));
             self.inner.unary(req, path, codec).await
         }
+        /// Needlessly fragile replica placements, and decommissionings that cannot proceed. They do not affect `Health`.
+        pub async fn list_placement_problems(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListPlacementProblemsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListPlacementProblemsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/logd.admin.v1.Admin/ListPlacementProblems",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("logd.admin.v1.Admin", "ListPlacementProblems"));
+            self.inner.unary(req, path, codec).await
+        }
         /// The broker gives up what it leads and gets nothing new.
         pub async fn drain(
             &mut self,
@@ -1608,6 +1665,16 @@ pub mod admin_server {
             request: tonic::Request<super::ListCopiesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListCopiesResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Needlessly fragile replica placements, and decommissionings that cannot proceed. They do not affect `Health`.
+        async fn list_placement_problems(
+            &self,
+            request: tonic::Request<super::ListPlacementProblemsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListPlacementProblemsResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -2203,6 +2270,51 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListCopiesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/logd.admin.v1.Admin/ListPlacementProblems" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListPlacementProblemsSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ListPlacementProblemsRequest>
+                    for ListPlacementProblemsSvc<T> {
+                        type Response = super::ListPlacementProblemsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListPlacementProblemsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::list_placement_problems(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListPlacementProblemsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,4 +1,4 @@
-//! `[balance]`: rebalancing by load.
+//! `[balance]`: rebalancing by load, and repairs of replica placement.
 
 use crate::config::setting::{YEAR_MS, settings};
 
@@ -17,9 +17,13 @@ settings! {
     /// continuous balancing.
     interval_ms: u64 = 300_000, range 1_000..=YEAR_MS, dynamic;
 
-    /// Maximum number of partitions that one round of continuous balancing changes.
+    /// Maximum number of partitions that one round of continuous balancing or rack repair changes.
     max_moves: usize = 8, range 2..=1_000, range_note "(a swap takes two)", dynamic;
 
     /// Continuous balancing leaves a partition alone for this long after any reassignment of it.
     cooldown_ms: u64 = 3_600_000, range 0..=YEAR_MS, dynamic;
+
+    /// The controller adds replicas to internal topics when the cluster grows, and moves replicas
+    /// that needlessly depend on one rack, unless they were placed by hand. Set it for all brokers.
+    repair_placement: bool = true, dynamic;
 }

@@ -1,14 +1,19 @@
-//! The replica lists that a plan edits, with counts of what each broker holds. Pure.
+//! The replica lists that a plan edits, with the counts and bytes of what each broker holds. Pure.
 //!
 //! A list's first broker is the preferred leader. The second is its *successor*, which leads when the first one fails,
 //! stops or is drained.
 
+use super::obstacle::PlacementObstacle;
+use super::space::{BrokerSpace, ClusterSpace};
 use crate::metadata::command::{Move, TopicId};
-use crate::metadata::headroom::Headroom;
+use crate::metadata::headroom::{EVEN_HEADROOM, Headroom};
 use crate::metadata::state::{ClusterState, Topic};
 use logd_proto::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+
+/// Disks whose used fractions differ by less than this are equally good, and replica counts decide between them.
+const FILL_TOLERANCE: f64 = 0.1;
 
 /// What a broker is to a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +48,10 @@ pub(super) struct ReplicaList {
     /// Differences from this list count as the cost of an edit.
     pub baseline: Vec<i32>,
     pub constraints: Constraints,
+    /// The list in the metadata. These brokers need no more space.
+    assigned: Vec<i32>,
+    /// The size of one replica, if it was measured.
+    bytes: Option<u64>,
 }
 
 type RoleCounts = BTreeMap<(Role, i32), i64>;
@@ -61,6 +70,11 @@ pub(super) type Imbalance = [i64; 6];
 pub struct Layout<'a> {
     state: &'a ClusterState,
     pub(super) headroom: &'a Headroom,
+    space: Option<&'a ClusterSpace>,
+    /// The measured disks, with the replicas that the plan has added so far.
+    disks: BTreeMap<i32, BrokerSpace>,
+    /// A replica goes to no disk that it would leave fuller than another candidate by more than this fraction.
+    fill_tolerance: f64,
     /// The brokers that are alive and accept replicas, in ascending order. Only their roles are spread.
     pub(super) usable: Vec<i32>,
     /// The lists that may change. All others are only counted.
@@ -113,12 +127,36 @@ impl<'a> Layout<'a> {
         Self {
             state,
             headroom,
+            space: None,
+            disks: BTreeMap::new(),
+            fill_tolerance: FILL_TOLERANCE,
             usable: usable.collect(),
             lists: Vec::new(),
             imbalance: Imbalance::default(),
             topics: Vec::new(),
             totals: count_roles(state.topics.values().flat_map(|t| &t.partitions)),
             holders: BTreeSet::new(),
+        }
+    }
+
+    /// A layout for existing partitions. It copies only what fits in `space`, and prefers the emptiest disks.
+    pub fn within(
+        state: &'a ClusterState,
+        alive: &dyn Fn(i32) -> bool,
+        space: Option<&'a ClusterSpace>,
+    ) -> Self {
+        Self {
+            space,
+            disks: space.map(|space| space.brokers.clone()).unwrap_or_default(),
+            ..Self::new(state, alive, &EVEN_HEADROOM)
+        }
+    }
+
+    /// Lets replica counts alone decide between the disks that have space.
+    pub fn by_count(self) -> Self {
+        Self {
+            fill_tolerance: f64::INFINITY,
+            ..self
         }
     }
 
@@ -147,6 +185,10 @@ impl<'a> Layout<'a> {
             topic: self.topics.len() - 1,
             index,
             baseline: replicas.clone(),
+            assigned: replicas.clone(),
+            bytes: self
+                .space
+                .and_then(|space| space.partition_bytes.get(&(id?, index)).copied()),
             replicas,
             constraints,
         });
@@ -155,6 +197,27 @@ impl<'a> Layout<'a> {
 
     pub fn replicas(&self, list: usize) -> &[i32] {
         &self.lists[list].replicas
+    }
+
+    /// The size of one of a list's replicas; 0 if it is unknown.
+    pub fn bytes(&self, list: usize) -> u64 {
+        self.lists[list].bytes.unwrap_or(0)
+    }
+
+    fn needs_space(&self, list: usize, node: i32) -> bool {
+        self.space.is_some() && !self.lists[list].assigned.contains(&node)
+    }
+
+    fn fits(&self, list: usize, node: i32) -> bool {
+        let measured = self.lists[list].bytes.zip(self.disks.get(&node));
+        !self.needs_space(list, node)
+            || measured.is_some_and(|(bytes, disk)| bytes <= disk.spare_bytes())
+    }
+
+    fn fill_with(&self, node: i32, added_bytes: u64) -> f64 {
+        self.disks
+            .get(&node)
+            .map_or(0.0, |disk| disk.fill_with(added_bytes))
     }
 
     /// Replaces a list, and returns the previous one.
@@ -167,6 +230,12 @@ impl<'a> Layout<'a> {
     }
 
     fn record(&mut self, list: usize, role: Role, node: i32, change: i64) {
+        if role == Role::Replica && self.needs_space(list, node) {
+            let bytes = change * self.bytes(list) as i64;
+            if let Some(disk) = self.disks.get_mut(&node) {
+                disk.used_bytes = disk.used_bytes.saturating_add_signed(bytes);
+            }
+        }
         let topic = &mut self.topics[self.lists[list].topic].counts;
         let growth = [topic, &mut self.totals].map(|counts| {
             let count = counts.entry((role, node)).or_default();
@@ -248,7 +317,7 @@ impl<'a> Layout<'a> {
             .count()
     }
 
-    /// Whether a replica may go to another broker. The partition is then spread over racks at least as evenly.
+    /// Whether a replica may go to another broker. It fits there, and the partition is spread over racks at least as evenly.
     pub(super) fn can_replace(&self, list: usize, from: i32, to: i32) -> bool {
         let (replicas, constraints) = (self.replicas(list), &self.lists[list].constraints);
         let in_rack = |node| self.count_in_rack(node, replicas, Some(from));
@@ -258,9 +327,14 @@ impl<'a> Layout<'a> {
             && !is_pinned
             && (constraints.destinations.as_ref()).is_none_or(|nodes| nodes.contains(&to))
             && in_rack(to) <= in_rack(from)
+            && self.fits(list, to)
+            && (!self.needs_space(list, to)
+                || self.fill_with(to, self.bytes(list))
+                    <= self.fill_with(from, 0) + self.fill_tolerance)
     }
 
-    /// The best of `candidates` for a position of a list, or for the position after its end.
+    /// The best of `candidates` for a position of a list, or for the position after its end: in the rack with the fewest of
+    /// its replicas, then with most space, then with least of the topic.
     pub(super) fn choose_among(
         &self,
         list: usize,
@@ -285,11 +359,16 @@ impl<'a> Layout<'a> {
             }
         };
         let mut best = candidates.to_vec();
-        best.retain(|node| !replicas.contains(node));
+        best.retain(|node| !replicas.contains(node) && self.fits(list, *node));
         let replaced = replicas.get(position).copied();
         retain_least(&mut best, |node| {
             self.count_in_rack(node, replicas, replaced)
         });
+        if self.space.is_some() {
+            let fill = |node: &i32| self.fill_with(*node, self.bytes(list));
+            let least = best.iter().map(fill).fold(f64::INFINITY, f64::min);
+            best.retain(|node| fill(node) <= least + self.fill_tolerance);
+        }
         if self.headroom.is_uneven() {
             retain_least(&mut best, |node| {
                 let count = self.count(Scope::Cluster, Role::Replica, node);
@@ -302,10 +381,46 @@ impl<'a> Layout<'a> {
         best.first().copied()
     }
 
-    /// The best usable broker for a position of a list: in the rack with the fewest of its replicas, then with most
-    /// headroom, then with least of the topic.
-    pub fn choose(&self, list: usize, position: usize) -> Option<i32> {
-        self.choose_among(list, position, &self.usable)
+    /// Those of `nodes` whose rack suits a position: it has the fewest of the list's replicas, or is no worse than the
+    /// position's present rack.
+    pub fn in_suitable_racks(&self, list: usize, position: usize, nodes: &[i32]) -> Vec<i32> {
+        let replicas = self.replicas(list);
+        let replaced = replicas.get(position).copied();
+        let in_rack = |node| self.count_in_rack(node, replicas, replaced);
+        let free = nodes
+            .iter()
+            .copied()
+            .filter(|node| !replicas.contains(node));
+        let limit = free.clone().map(in_rack).min().max(replaced.map(in_rack));
+        free.filter(|node| Some(in_rack(*node)) <= limit).collect()
+    }
+
+    /// Gives a position of a list to the best of `candidates`.
+    pub fn assign(
+        &mut self,
+        list: usize,
+        position: usize,
+        candidates: &[i32],
+    ) -> Result<(), PlacementObstacle> {
+        let free = candidates
+            .iter()
+            .filter(|node| !self.replicas(list).contains(node));
+        let (brokers, unavailable): (Vec<i32>, Vec<i32>) = free.partition(|node| {
+            self.is_usable(**node) && (self.space.is_none() || self.disks.contains_key(*node))
+        });
+        if let Some(node) = self.choose_among(list, position, &brokers) {
+            self.put(list, position, node);
+            return Ok(());
+        }
+        Err(match self.lists[list].bytes {
+            _ if !unavailable.is_empty() => PlacementObstacle::BrokersUnavailable(unavailable),
+            _ if brokers.is_empty() => PlacementObstacle::TooFewBrokers,
+            Some(missing_bytes) => PlacementObstacle::NoSpace {
+                brokers,
+                missing_bytes,
+            },
+            None => PlacementObstacle::SizeUnknown,
+        })
     }
 
     /// Puts a broker at a position of a list, or after its end.
@@ -318,15 +433,45 @@ impl<'a> Layout<'a> {
         self.set(list, replicas);
     }
 
-    /// Adds replicas on usable brokers until there are `wanted`; false if there are too few brokers.
-    pub fn grow(&mut self, list: usize, wanted: usize) -> bool {
+    /// Adds replicas on usable brokers until there are `wanted`, or until one cannot be placed. A lack of space does not
+    /// divert a replica to a worse rack.
+    pub fn grow(&mut self, list: usize, wanted: usize) -> Result<(), PlacementObstacle> {
         for position in self.replicas(list).len()..wanted {
-            match self.choose(list, position) {
-                Some(node) => self.put(list, position, node),
-                None => return false,
+            let candidates = self.in_suitable_racks(list, position, &self.usable);
+            let mut result = self.assign(list, position, &candidates);
+            if let Err(PlacementObstacle::NoSpace { missing_bytes, .. }) = &mut result {
+                *missing_bytes = missing_bytes.saturating_mul((wanted - position) as u64);
+            }
+            result?;
+        }
+        Ok(())
+    }
+
+    /// As [`Self::grow`], but adds all replicas or none: two are less available than one.
+    pub fn grow_fully(&mut self, list: usize, wanted: usize) -> Result<(), PlacementObstacle> {
+        let before = self.replicas(list).to_vec();
+        self.grow(list, wanted)
+            .inspect_err(|_| drop(self.set(list, before)))
+    }
+
+    /// Moves replicas that share a rack to racks with fewer of them, as far as possible.
+    pub fn spread_over_racks(&mut self, list: usize) -> Result<(), PlacementObstacle> {
+        let mut result = Ok(());
+        // The last of the list goes first, so that the preferred leader stays if it can.
+        for position in (0..self.replicas(list).len()).rev() {
+            let replicas = self.replicas(list);
+            let from = replicas[position];
+            let in_rack = |node| self.count_in_rack(node, replicas, Some(from));
+            if in_rack(from) == 0 || !self.is_usable(from) {
+                continue;
+            }
+            let mut better = self.usable.clone();
+            better.retain(|node| !replicas.contains(node) && in_rack(*node) < in_rack(from));
+            if !better.is_empty() {
+                result = result.and(self.assign(list, position, &better));
             }
         }
-        true
+        result
     }
 
     /// Chooses a list's leader by traffic if the brokers' load is uneven, so that the broker with the most free space
