@@ -55,6 +55,24 @@ groups:
           description: "A replica is outside the ISR: its broker is down, lagging or still catching up. One more failure may take the partitions offline. `logctl cluster health` lists them."
           runbook: "docs/alerts.md#logdunderreplicated"
 
+      - alert: LogdRackExposure
+        expr: max by (job, repair) (logd_partitions_misplaced{job="logd", problem="racks"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} partitions needlessly depend on one rack"
+          description: "The loss of one rack would take them offline, and another placement would avoid that. `logctl cluster health` names the topics and says why they have not been repaired."
+          runbook: "docs/alerts.md#logdrackexposure"
+
+      - alert: LogdInternalTopicReplicas
+        expr: max by (job, repair) (logd_partitions_misplaced{job="logd", problem="internal"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} partitions of internal topics have too few replicas"
+          description: "They were created in a smaller cluster, so consumer groups or transactions can stop with one broker. `logctl cluster health` names the topics and says why they have not been repaired."
+          runbook: "docs/alerts.md#logdinternaltopicreplicas"
+
       - alert: LogdSingleCopy
         expr: logd_partitions_single_copy{job="logd"} > 0
         for: 5m

@@ -677,3 +677,30 @@ tests:
         exp_samples:
           - { labels: '{kind="loss"}', value: 1 }
           - { labels: '{kind="blocked"}', value: 1 }
+
+  - name: placements that stay fragile alert once for the cluster
+    interval: 1m
+    input_series:
+      - { series: 'logd_partitions_misplaced{job="logd",instance="a",problem="racks",repair="automatic"}', values: "9x10 0x30" }
+      - { series: 'logd_partitions_misplaced{job="logd",instance="a",problem="racks",repair="manual"}', values: "4x40" }
+      - { series: 'logd_partitions_misplaced{job="logd",instance="b",problem="racks",repair="manual"}', values: "4x40" }
+      - { series: 'logd_partitions_misplaced{job="logd",instance="a",problem="internal",repair="automatic"}', values: "50x40" }
+    alert_rule_test:
+      - { alertname: LogdRackExposure, eval_time: 29m }
+      - alertname: LogdRackExposure
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { job: logd, repair: manual, severity: warning }
+            exp_annotations:
+              summary: "4 partitions needlessly depend on one rack"
+              description: "The loss of one rack would take them offline, and another placement would avoid that. `logctl cluster health` names the topics and says why they have not been repaired."
+              runbook: docs/alerts.md#logdrackexposure
+      - { alertname: LogdInternalTopicReplicas, eval_time: 29m }
+      - alertname: LogdInternalTopicReplicas
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { job: logd, repair: automatic, severity: warning }
+            exp_annotations:
+              summary: "50 partitions of internal topics have too few replicas"
+              description: "They were created in a smaller cluster, so consumer groups or transactions can stop with one broker. `logctl cluster health` names the topics and says why they have not been repaired."
+              runbook: docs/alerts.md#logdinternaltopicreplicas
