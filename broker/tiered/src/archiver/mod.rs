@@ -7,6 +7,7 @@ mod garbage;
 mod policy;
 mod publish;
 mod repair;
+mod segment_ages;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -20,7 +21,9 @@ use crate::format::Entry;
 use crate::remote_partition::{PAGE_ENTRIES, RemotePartition};
 use logd_proto::rpc::backup::UploadMode;
 use logd_replication::partition::{Manifest, Partition};
+use logd_storage::SegmentInfo;
 use policy::{TierState, evictable_segments, expired_objects};
+use segment_ages::SegmentAges;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -44,6 +47,7 @@ pub struct Archiver {
     /// No other cluster had written to the directory when it was last listed.
     is_sole_writer: bool,
     follower_lags_since_ms: Option<i64>,
+    segment_ages: SegmentAges,
     due_end: i64,
     /// Data objects whose catalog has failed. The next round does not send them again.
     uploaded: Option<UploadedRange>,
@@ -71,6 +75,7 @@ impl Archiver {
             limits,
             is_sole_writer: false,
             follower_lags_since_ms: None,
+            segment_ages: SegmentAges::default(),
             due_end: 0,
             uploaded: None,
             orphans: Vec::new(),
@@ -205,12 +210,13 @@ impl Archiver {
             return Ok(());
         }
         let (state, policy) = (self.state(), inputs.config.remote().local_retention());
-        let mut segments = evictable_segments(
-            self.partition.tier().segments(),
-            &state,
-            policy,
-            inputs.now_ms,
-        );
+        let mut segments = self.partition.tier().segments();
+        if policy.max_age_ms.is_some() {
+            self.look_up_upload_times(&segments, &state, inputs.now_ms)
+                .await?;
+            self.segment_ages.limit_timestamps(&mut segments);
+        }
+        segments = evictable_segments(segments, &state, policy, inputs.now_ms);
         #[cfg(feature = "mutants")]
         if logd_replication::raft::TieredMutant::DropBeforeCommit.is_injected() {
             let (mut uploaded, all) = (state, self.partition.tier().segments());
@@ -245,6 +251,28 @@ impl Archiver {
             ..next_manifest(&state, inputs)
         })
         .await
+    }
+
+    /// Sends no request unless a newly uploaded segment has a timestamp in the future.
+    async fn look_up_upload_times(
+        &mut self,
+        segments: &[SegmentInfo],
+        state: &TierState,
+        now_ms: i64,
+    ) -> Result<()> {
+        let uploaded = state.local_start..state.manifest.remote.end;
+        let ends = self.segment_ages.unknown(segments, uploaded, now_ms);
+        let Some(first) = ends.first() else {
+            return Ok(());
+        };
+        let _turn = self.limits.rounds.acquire().await;
+        let catalog = self.remote.catalog_of(&state.manifest).await?;
+        let objects = self
+            .remote
+            .objects(&catalog, first - 1, PAGE_ENTRIES)
+            .await?;
+        self.segment_ages.record(&ends, &objects, now_ms);
+        Ok(())
     }
 
     /// Checks the blocks that are about to become the only copy, and returns how far it got. They may be days old.

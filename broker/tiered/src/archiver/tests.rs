@@ -79,6 +79,29 @@ async fn neither_retention_nor_a_backlog_postpones_an_upload() {
 }
 
 #[tokio::test]
+async fn a_segment_with_a_future_timestamp_ages_from_its_upload() {
+    let (_bucket, cluster) = directory().await;
+    let (_dir, partition, mut archiver) = leader(&cluster).await;
+    let at = |now_ms| ArchiveInputs {
+        now_ms,
+        ..inputs(&[TIERED[0], ("local.retention.ms", "500")], (0, 1))
+    };
+    let mut batch = BatchBuilder::new();
+    batch.push(i64::MAX, None, None, &[]).unwrap();
+    let future = Proposal::data(batch.build().unwrap(), 1, i64::MAX);
+    partition.raft().propose_seldom(future).await.unwrap();
+    for now_ms in [1_000, 1_500] {
+        archiver.round(&at(now_ms)).await.unwrap();
+        assert!(partition.tier().local_start() < 2);
+    }
+    // The next leader finds the same age.
+    let mut archiver = Archiver::new(partition.clone(), cluster, UploadLimits::default());
+    archiver.round(&at(1_501)).await.unwrap();
+    assert_eq!(partition.tier().local_start(), 2);
+    assert_eq!(partition.offsets().log_start, 0);
+}
+
+#[tokio::test]
 async fn an_object_that_spans_the_local_start_is_repaired_from_both_tiers() {
     // The blocks have the offsets 0 to 1, and 2.
     for (position, expected, lost) in [

@@ -36,11 +36,17 @@ pub(super) fn diagnose(replica: &LocalReplica, now_ms: i64) -> Option<Blockage> 
         total
     };
     let needs_bucket = remote.is_tiered || progress.has_remote_tier();
-    of_segments(&segments, local, needs_bucket, now_ms).or_else(|| {
-        let oldest = progress.manifest()?.oldest?;
-        let decides = progress.has_remote_tier() && !replica.is_mirroring();
-        of_oldest_object(oldest, total.max_age_ms.filter(|_| decides)?, now_ms)
-    })
+    // For a local retention of its own, a segment with a future timestamp ages from its upload.
+    let blocks = |found: &Blockage| {
+        found.cause != BlockageCause::FutureTimestamp || local.max_age_ms == total.max_age_ms
+    };
+    of_segments(&segments, local, needs_bucket, now_ms)
+        .filter(blocks)
+        .or_else(|| {
+            let oldest = progress.manifest()?.oldest?;
+            let decides = progress.has_remote_tier() && !replica.is_mirroring();
+            of_oldest_object(oldest, total.max_age_ms.filter(|_| decides)?, now_ms)
+        })
 }
 
 fn of_segments(
