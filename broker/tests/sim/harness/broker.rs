@@ -19,7 +19,7 @@ use logd::partition::Partition;
 use logd::peers::Connector;
 use logd_proto::Uuid;
 use logd_storage::vfs::{Fault, SimFs, Vfs};
-use logd_storage::{Disk, DiskOptions, DiskTuning, Log, OpenError, Pump};
+use logd_storage::{Disk, DiskOptions, DiskTuning, Log, OpenError, Pump, Space};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -66,6 +66,12 @@ pub struct Broker {
     pub catalog: Option<Arc<Catalog>>,
     pub fs: SimFs,
     pub disk_id: u64,
+    /// The size of the disk while no fault fills it.
+    pub disk_bytes: u64,
+    /// Written bytes delay the disk's next write. Reads are free.
+    pub disk_bytes_per_second: u64,
+    /// The written bytes whose time has not been charged yet.
+    written_bytes: Arc<AtomicU64>,
     pub syncfs_calls: Arc<AtomicU64>,
     pub process: Option<Process>,
     /// Counts its processes.
@@ -136,6 +142,9 @@ impl Broker {
             catalog: None,
             fs: SimFs::new(rng.next()),
             disk_id: number as u64 + 1,
+            disk_bytes: DISK_BYTES,
+            disk_bytes_per_second: u64::MAX,
+            written_bytes: Arc::default(),
             syncfs_calls: Arc::default(),
             process: None,
             pid: 0,
@@ -174,6 +183,7 @@ impl Broker {
             let loaded =
                 load(None, std::iter::empty(), overrides.collect()).expect("known settings");
             let mut config = Config::try_from(loaded.raw).expect("valid settings");
+            config.storage.tail_budget_bytes = self.disk_options.tail_budget_bytes;
             if self.has_tiny_key_map {
                 (
                     config.storage.compaction_map_bytes,
@@ -190,6 +200,7 @@ impl Broker {
             fs: self.fs.process(),
             skips_wal_syncs: bug == InjectedBug::NoSync,
             syncfs_calls: self.syncfs_calls.clone(),
+            written_bytes: self.written_bytes.clone(),
         });
         let (storage, mut tuning) = (&self.config().storage, DiskTuning::default());
         (tuning.tail_bytes_per_log, tuning.syncfs) =
@@ -240,6 +251,26 @@ impl Broker {
         Ok(())
     }
 
+    pub fn resize_disk(&mut self, bytes: u64) {
+        self.disk_bytes = bytes;
+        self.restore_disk_size();
+    }
+
+    pub fn restore_disk_size(&self) {
+        self.fs.inject(Fault::Space(self.disk_bytes));
+    }
+
+    /// Installs an empty disk of the same size. The process must have ended.
+    pub fn replace_disk(&mut self) {
+        (self.fs, self.disk_id) = (SimFs::new(self.rng.next()), self.disk_id + 100);
+        self.restore_disk_size();
+    }
+
+    /// `None` without a process.
+    pub fn space(&self) -> Option<Space> {
+        Some(self.process.as_ref()?.disk.space())
+    }
+
     pub fn cut_power(&mut self) {
         self.has_power = false;
         self.fs.reboot();
@@ -282,14 +313,16 @@ impl Broker {
                 .drain(..)
                 .for_each(|inbound| process.receive(inbound));
             if writes {
-                let latency_ms = self.rng.range(self.pace_ms.clone());
-                self.next_write = now + latency_ms;
                 if now >= self.next_copy {
                     self.next_copy = now + self.copier_delay_ms;
                     has_written = disk.pump();
                 } else {
                     has_written = disk.pump_closed_runs();
                 }
+                let bytes = self.written_bytes.swap(0, Ordering::Relaxed);
+                let latency_ms = self.rng.range(self.pace_ms.clone())
+                    + bytes * 1_000 / self.disk_bytes_per_second;
+                self.next_write = now + latency_ms;
                 if has_written {
                     process.syncs.record(Duration::from_millis(latency_ms));
                 }

@@ -51,7 +51,7 @@ impl World {
             std::mem::take(&mut self.readers),
         );
         for producer in &mut producers {
-            let fresh = match self.is_fault_free {
+            let fresh = match self.is_fault_free && !self.keeps_traffic {
                 false => Fresh::Many,
                 true if self.now.is_multiple_of(TRICKLE_MS)
                     || self.last_ack(producer.partition).at <= self.healed_at =>

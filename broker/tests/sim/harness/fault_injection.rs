@@ -77,9 +77,10 @@ impl World {
             Fault::FullDisk { broker } => {
                 let used = self.used(broker);
                 let left = self.rng.range(0..200_000);
-                self.brokers[broker]
+                let machine = &self.brokers[broker];
+                machine
                     .fs
-                    .inject(DiskFault::Space(used + left));
+                    .inject(DiskFault::Space(machine.disk_bytes.min(used + left)));
             }
             cut => self.cut(cut, true),
         }
@@ -115,9 +116,7 @@ impl World {
         match fault {
             Fault::PacketLoss => self.net.quality = crate::harness::net::GOOD_LINKS,
             Fault::SlowDisk { broker } => self.brokers[broker].pace_ms = QUICK_DISK,
-            Fault::FullDisk { broker } => {
-                self.brokers[broker].fs.inject(DiskFault::Space(DISK_BYTES));
-            }
+            Fault::FullDisk { broker } => self.brokers[broker].restore_disk_size(),
             cut => self.cut(cut, false),
         }
         self.note_isolation();
@@ -286,7 +285,7 @@ impl World {
         self.net.heal();
         self.note_isolation();
         for broker in &mut self.brokers {
-            broker.fs.inject(DiskFault::Space(DISK_BYTES));
+            broker.restore_disk_size();
             broker.fs.inject(DiskFault::PowerAfter(u64::MAX / 4));
             broker.fs.inject(DiskFault::SyncErrorOnce(u64::MAX / 4));
             broker.pace_ms = QUICK_DISK;

@@ -13,6 +13,7 @@ pub struct ProcessFs {
     /// An injected bug.
     pub skips_wal_syncs: bool,
     pub syncfs_calls: Arc<AtomicU64>,
+    pub written_bytes: Arc<AtomicU64>,
 }
 
 impl FileSystemSync for ProcessFs {
@@ -22,24 +23,32 @@ impl FileSystemSync for ProcessFs {
     }
 }
 
-/// A file whose head is synced and whose groups are not.
+/// Counts the bytes that are written to a file.
 #[derive(Debug)]
-struct UnsyncedFile {
+struct ProcessFile {
     file: Arc<dyn VfsFile>,
+    written_bytes: Arc<AtomicU64>,
+    /// The file's header is synced, and its groups are not.
+    skips_syncs: bool,
     has_groups: AtomicBool,
 }
 
+impl ProcessFile {
+    fn count_write(&self, bufs: &[IoSlice<'_>], pos: u64) {
+        let bytes = bufs.iter().map(|buf| buf.len() as u64).sum();
+        self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.has_groups.fetch_or(pos > 0, Ordering::Relaxed);
+    }
+}
+
 impl Vfs for ProcessFs {
-    fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn VfsFile>> {
-        if !self.skips_wal_syncs || path.parent() != Some(Path::new("/data/wal")) {
-            return self.fs.open(path, how);
-        }
-        let how = Open {
-            direct: false,
-            ..how
-        };
-        Ok(Arc::new(UnsyncedFile {
+    fn open(&self, path: &Path, mut how: Open) -> io::Result<Arc<dyn VfsFile>> {
+        let skips_syncs = self.skips_wal_syncs && path.parent() == Some(Path::new("/data/wal"));
+        how.direct &= !skips_syncs;
+        Ok(Arc::new(ProcessFile {
             file: self.fs.open(path, how)?,
+            written_bytes: self.written_bytes.clone(),
+            skips_syncs,
             has_groups: AtomicBool::new(false),
         }))
     }
@@ -97,7 +106,7 @@ impl Vfs for ProcessFs {
     }
 }
 
-impl VfsFile for UnsyncedFile {
+impl VfsFile for ProcessFile {
     fn read_exact_at(&self, buf: &mut [u8], pos: u64) -> io::Result<()> {
         self.file.read_exact_at(buf, pos)
     }
@@ -107,17 +116,25 @@ impl VfsFile for UnsyncedFile {
     }
 
     fn write_all_at(&self, bufs: &[IoSlice<'_>], pos: u64) -> io::Result<()> {
-        self.has_groups.fetch_or(pos > 0, Ordering::Relaxed);
-        self.file.write_all_at(bufs, pos)
+        self.file
+            .write_all_at(bufs, pos)
+            .map(|()| self.count_write(bufs, pos))
+    }
+
+    fn write_synced_at(&self, bufs: &[IoSlice<'_>], pos: u64) -> io::Result<()> {
+        self.file
+            .write_synced_at(bufs, pos)
+            .map(|()| self.count_write(bufs, pos))
     }
 
     fn write_aligned_at(&self, buf: &[u8], pos: u64) -> io::Result<()> {
-        self.has_groups.fetch_or(pos > 0, Ordering::Relaxed);
-        self.file.write_aligned_at(buf, pos)
+        self.file
+            .write_aligned_at(buf, pos)
+            .map(|()| self.count_write(&[IoSlice::new(buf)], pos))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        if self.has_groups.load(Ordering::Relaxed) {
+        if self.skips_syncs && self.has_groups.load(Ordering::Relaxed) {
             return Ok(());
         }
         self.file.sync_data()

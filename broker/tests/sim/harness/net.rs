@@ -28,7 +28,13 @@ type Rewrite = Box<dyn Fn(usize, &mut Body)>;
 
 pub enum Message {
     Unary(&'static str, UnaryHandler),
-    Stream(Arc<Mutex<IncomingStream>>, Body),
+    Stream(Arc<Mutex<Stream>>, Body),
+}
+
+pub struct Stream {
+    pub receiver: IncomingStream,
+    /// When its queued records will have been transmitted, in microseconds.
+    pub busy_until_us: u64,
 }
 
 pub enum Answer {
@@ -111,6 +117,12 @@ pub struct Call {
 pub struct Net {
     rng: Rng,
     pub quality: LinkQuality,
+    /// The one-way delay between any two brokers. Like the bandwidth, it outlasts the faults.
+    pub link_delay_ms: u64,
+    /// The bandwidth of each stream. Only records and snapshot files use it.
+    pub bytes_per_second: u64,
+    /// The bytes of records and snapshot files that were sent to each broker.
+    pub bytes_sent_to: [u64; BROKERS_MAX],
     /// `cut[a][b]`: nothing gets from a to b.
     pub cut: [[bool; BROKERS_MAX]; BROKERS_MAX],
     /// `cannot_call[a][b]`: a's calls to b are lost, while it still answers b's.
@@ -128,6 +140,9 @@ impl Net {
         Self {
             rng,
             quality: GOOD_LINKS,
+            link_delay_ms: 0,
+            bytes_per_second: u64::MAX,
+            bytes_sent_to: Default::default(),
             cut: Default::default(),
             cannot_call: Default::default(),
             append_delay_ms: Default::default(),
@@ -154,7 +169,9 @@ impl Net {
         if self.cut[from][to] || self.cannot_call[from][to] {
             return None;
         }
-        let delay = self.delay(call.is_retransmitted)?;
+        let delay = self.delay(call.is_retransmitted)?
+            + self.link_delay_ms
+            + self.transmit(now, to, message);
         match message {
             Message::Stream(_, Body::Group(append)) if append.in_order => {
                 let last = self
@@ -166,6 +183,28 @@ impl Net {
             }
             _ => Some(delay),
         }
+    }
+
+    /// Queues a message on its stream, and returns the time until its last byte is sent.
+    fn transmit(&mut self, now: u64, to: usize, message: &Message) -> u64 {
+        let Message::Stream(stream, Body::Group(message)) = message else {
+            return 0;
+        };
+        let bytes = match &message.kind {
+            Some(Kind::Append(append)) => append
+                .entries
+                .iter()
+                .map(|e| e.head.len() + e.body.len())
+                .sum(),
+            Some(Kind::Piece(piece)) => piece.bytes.len(),
+            Some(Kind::EntryPiece(piece)) => piece.bytes.len(),
+            _ => 0,
+        } as u64;
+        self.bytes_sent_to[to] += bytes;
+        let mut stream = stream.lock();
+        stream.busy_until_us =
+            stream.busy_until_us.max(now * 1_000) + bytes * 1_000_000 / self.bytes_per_second;
+        stream.busy_until_us / 1_000 - now
     }
 
     pub fn heal(&mut self) {

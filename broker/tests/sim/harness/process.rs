@@ -116,7 +116,7 @@ impl Process {
                 message: Message::Stream(stream, body),
                 ..
             } => {
-                let response = stream.lock().handle(body);
+                let response = stream.lock().receiver.handle(body);
                 Box::pin(async move {
                     OutgoingMessage::Answer {
                         call,

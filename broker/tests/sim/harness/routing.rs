@@ -77,7 +77,7 @@ impl World {
                 .detail(|| format!("{from} answers {id}: {}", describe_body(body)));
         }
         match self.net.delay(call.is_retransmitted).filter(|_| !is_cut) {
-            Some(delay) => self.end_call(id, Ok(answer), delay),
+            Some(delay) => self.end_call(id, Ok(answer), delay + self.net.link_delay_ms),
             None => self.lose(id),
         }
     }

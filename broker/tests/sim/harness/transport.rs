@@ -2,13 +2,11 @@
 //! and request tables on both ends are the real ones.
 
 use super::broker::broker_at;
-use super::net::{Answer, Message, NetError, Outbox, OutgoingMessage, Target};
+use super::net::{Answer, Message, NetError, Outbox, OutgoingMessage, Stream, Target};
 use super::process::ProcessState;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
-use logd::peers::{
-    IncomingStream, PeerChannel, PeerNetwork, RequestTable, ResponseStream, RpcError, RpcFuture,
-};
+use logd::peers::{PeerChannel, PeerNetwork, RequestTable, ResponseStream, RpcError, RpcFuture};
 use logd_proto::rpc::admin::Search;
 use logd_proto::rpc::peer::{Envelope, broker_server::Broker, envelope::Body};
 use logd_proto::rpc::v1::{
@@ -137,7 +135,10 @@ impl PeerChannel for SimChannel {
         });
         Box::pin(async {
             let (responses, mut received) = mpsc::unbounded_channel();
-            let remote = Arc::new(Mutex::new(call.await??));
+            let remote = Arc::new(Mutex::new(Stream {
+                receiver: call.await??,
+                busy_until_us: 0,
+            }));
             let stream = Arc::new(OutgoingStream {
                 channel: self.clone(),
                 remote,
@@ -153,7 +154,7 @@ impl PeerChannel for SimChannel {
 
 struct OutgoingStream {
     channel: SimChannel,
-    remote: Arc<Mutex<IncomingStream>>,
+    remote: Arc<Mutex<Stream>>,
     responses: mpsc::UnboundedSender<Result<Envelope, Status>>,
 }
 

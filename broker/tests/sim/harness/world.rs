@@ -55,6 +55,10 @@ pub struct World {
     pub cut_off_since: [Option<u64>; BROKERS_MAX],
     /// No random faults occur, and producers only trickle.
     pub is_fault_free: bool,
+    /// Producers keep their full rate even without faults.
+    pub keeps_traffic: bool,
+    /// Brokers learn each other's disk usage.
+    pub has_load_reports: bool,
     /// The scenario chooses the faults.
     pub has_scripted_faults: bool,
     /// The scenario has its own clients and checks.
@@ -107,6 +111,8 @@ impl World {
             responses: Vec::new(),
             cut_off_since: Default::default(),
             is_fault_free: false,
+            keeps_traffic: false,
+            has_load_reports: false,
             has_scripted_faults: false,
             is_unobserved: false,
             has_fixed_replicas: false,
@@ -172,6 +178,9 @@ impl World {
                 self.follow_failovers(number);
                 self.reap(number);
             }
+        }
+        if self.has_load_reports {
+            self.report_load();
         }
         if self.is_unobserved || !self.now.is_multiple_of(CLIENT_TICK_MS) {
             return Ok(());

@@ -1,15 +1,19 @@
-//! Each seed draws a cluster, its settings, and a history of operations and faults.
+//! Each seed draws a cluster, its settings, its lasting limits, and a history of operations and faults.
 //!
 //! A seed uses only a random subset of the operations, so that those few meet each other more often (swarm testing).
 
+use crate::harness::TIMEOUT_MS;
 use crate::harness::faults::Fault;
+use crate::harness::progress::{SpaceMonitor, WriteMonitor};
 use crate::harness::rng::Rng;
 use crate::harness::seeds::{EventCounts, assert_reproducible, run_until_covered, seeds};
 use crate::harness::world::{Event, World};
-use crate::workloads::operator::{AdminRequest, CREATE_TOPIC, HOLD_LEVEL, Operator, REQUESTS};
+use crate::workloads::limits::{Limits, enlarge_crowded_disks};
+use crate::workloads::operator::{
+    AdminRequest, CREATE_TOPIC, HOLD_LEVEL, Operator, REASSIGN, REQUESTS,
+};
 use crate::workloads::settings::{self, PRODUCER_EXPIRATION};
 use logd::cluster::{BUILD, FeatureLevel};
-use logd_storage::vfs::SimFs;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
@@ -18,6 +22,11 @@ const POLL_INTERVAL_MS: u64 = 50;
 /// More than twice the length of any run.
 const RUN_MS_MAX: i64 = 600_000;
 const YEAR_MS: i64 = 365 * 86_400_000;
+const PROGRESS_INTERVAL_MS: u64 = 250;
+/// A copy has the time to fill a disk before the operator enlarges it.
+const ENLARGE_INTERVAL_MS: u64 = 5_000;
+const ENLARGED_DISKS: &str = "enlarged disks";
+const LATE_COPIES: &str = "copies that outlast the faults";
 
 /// Work on the machines. It returns whether it was possible.
 type Maintenance = (&'static str, fn(&mut Scenario) -> Result<bool, String>);
@@ -40,6 +49,8 @@ struct Scenario {
     world: World,
     rng: Rng,
     operator: Operator,
+    limits: Limits,
+    space: SpaceMonitor,
     /// The static settings that all brokers share.
     shared: [(&'static str, String); 2],
     /// A clock step expires no producer in a run that checks for duplicates.
@@ -76,9 +87,13 @@ impl Scenario {
         if producers_expire {
             world.invariants.allow_duplicates();
         }
+        let limits = Limits::draw(&mut rng);
+        limits.apply(&mut world);
         let mut this = Self {
             world,
-            operator: Operator::new(rng.fork(), producers_expire),
+            operator: Operator::new(rng.fork(), producers_expire, limits.learner_throttle),
+            limits,
+            space: SpaceMonitor::default(),
             shared: [
                 ("node.feature_level_max", held_at.to_string()),
                 (PRODUCER_EXPIRATION, expiration_ms.to_string()),
@@ -88,7 +103,12 @@ impl Scenario {
             } else {
                 expiration_ms / 4
             },
-            done: MAINTENANCE.map(|(name, _)| (name, 0)).into(),
+            done: MAINTENANCE
+                .iter()
+                .map(|(name, _)| *name)
+                .chain([ENLARGED_DISKS, LATE_COPIES])
+                .map(|name| (name, 0))
+                .collect(),
             rng,
         };
         (0..brokers).for_each(|number| this.install_broker(build, has_witness && number == 1));
@@ -98,6 +118,7 @@ impl Scenario {
     fn install_broker(&mut self, build: FeatureLevel, is_witness: bool) {
         let broker = self.world.add_broker();
         settings::configure(&mut self.rng, broker);
+        self.limits.configure(&mut self.rng, broker);
         broker.settings.extend(self.shared.clone());
         broker
             .settings
@@ -154,8 +175,14 @@ impl Scenario {
         let longest = self.rng.pick(&[20, 500, 2_000]);
         let ms = self.rng.range(0..longest);
         self.world.advance(ms % POLL_INTERVAL_MS)?;
+        self.run_for(ms)
+    }
+
+    /// Runs for the whole poll intervals in `ms`.
+    fn run_for(&mut self, ms: u64) -> Result<(), String> {
         (0..ms / POLL_INTERVAL_MS).try_for_each(|_| {
             self.world.advance(POLL_INTERVAL_MS)?;
+            self.space.check(&self.world)?;
             self.operator.poll(&mut self.world)
         })
     }
@@ -167,10 +194,73 @@ impl Scenario {
 
     fn converge(&mut self) -> Result<(), String> {
         self.world.heal();
-        self.world
-            .settle_with(|world| self.operator.clean_up(world))?;
+        self.finish_under_traffic()?;
+        self.world.settle_with(|world| {
+            enlarge_crowded_disks(world);
+            self.operator.clean_up(world)
+        })?;
         self.world.is_fault_free = false;
         self.operator.check_promises()
+    }
+
+    /// The faults have ended, but neither the limits nor the traffic.
+    fn finish_under_traffic(&mut self) -> Result<(), String> {
+        self.world.keeps_traffic = true;
+        self.run_until(|this| {
+            let is_clean = this.operator.clean_up(&mut this.world)?;
+            let broken = this.world.check_brokers().err().map(|why| why.to_string());
+            Ok(broken.or((!is_clean).then(|| "a request does not end".into())))
+        })?;
+        // Faults and leader changes can hide a copy that would never end by itself.
+        if self.world.brokers.len() > 1 && self.operator.send(&mut self.world, REASSIGN) {
+            self.run_for(PROGRESS_INTERVAL_MS)?;
+        }
+        let (state, is_copying) = (
+            self.world.metadata(),
+            self.world.unfinished_copy().is_some(),
+        );
+        *self.done.entry(LATE_COPIES).or_default() += u64::from(is_copying);
+        // The metadata quorum must survive the outage.
+        if is_copying && state.brokers.len() > 3 && state.duties.is_empty() && self.rng.chance(500)
+        {
+            let broker = self.rng.index(self.world.brokers.len());
+            self.world.trace.log(format_args!("-- {broker} stays down"));
+            self.world.kill(broker);
+            self.run_until(|this| Ok(this.world.unfinished_copy()))?;
+            self.world.restart(broker)?;
+        }
+        self.run_until(|this| {
+            this.operator.clean_up(&mut this.world)?;
+            Ok(this
+                .world
+                .unfinished_copy()
+                .or_else(|| this.world.unfinished_operation()))
+        })?;
+        self.world.keeps_traffic = false;
+        Ok(())
+    }
+
+    /// Runs until `unfinished` names nothing. Meanwhile, healthy partitions must take writes.
+    fn run_until(
+        &mut self,
+        unfinished: fn(&mut Self) -> Result<Option<String>, String>,
+    ) -> Result<(), String> {
+        let timeout_ms = TIMEOUT_MS + self.limits.copy_time_ms(&self.world);
+        let (deadline, mut writes) = (self.world.now + timeout_ms, WriteMonitor::default());
+        while let Some(why) = unfinished(self)? {
+            if self.world.now > deadline {
+                return Err(format!(
+                    "no progress under traffic in {timeout_ms} ms: {why}"
+                ));
+            }
+            if self.world.now % ENLARGE_INTERVAL_MS < PROGRESS_INTERVAL_MS {
+                *self.done.entry(ENLARGED_DISKS).or_default() +=
+                    enlarge_crowded_disks(&mut self.world);
+            }
+            self.run_for(PROGRESS_INTERVAL_MS)?;
+            writes.check(&self.world)?;
+        }
+        Ok(())
     }
 
     fn add_broker(&mut self) -> Result<bool, String> {
@@ -209,8 +299,7 @@ impl Scenario {
             .trace
             .log(format_args!("-- {broker} gets a new disk"));
         self.world.inject(Fault::PowerCut { broker });
-        let machine = &mut self.world.brokers[broker];
-        (machine.fs, machine.disk_id) = (SimFs::new(self.rng.next()), machine.disk_id + 100);
+        self.world.brokers[broker].replace_disk();
         Ok(true)
     }
 

@@ -7,6 +7,7 @@ mod forced_recovery;
 mod generated;
 mod isolated_coordinators;
 mod liveness;
+mod maintenance;
 mod mirror;
 mod network_partitions;
 mod replication;

@@ -1,6 +1,6 @@
 //! An operator who sends random administrative requests to random brokers, without waiting for earlier ones.
 
-use super::settings::{CONVERGING, dynamic_setting, topic_setting};
+use super::settings::{LEARNER_THROTTLE, dynamic_setting, topic_setting};
 use crate::harness::observer::LEVEL_HOLD;
 use crate::harness::rng::Rng;
 use crate::harness::topics::{COMPACTED, PARTITIONS, topic_settings};
@@ -30,13 +30,14 @@ pub type AdminRequest = (&'static str, Draw);
 
 pub const CREATE_TOPIC: AdminRequest = ("topic creations", Operator::create_topic);
 pub const HOLD_LEVEL: AdminRequest = ("feature level holds", Operator::hold_level);
+pub const REASSIGN: AdminRequest = ("reassignments", Operator::reassign);
 pub const REQUESTS: [AdminRequest; 15] = [
     CREATE_TOPIC,
     HOLD_LEVEL,
     ("topic deletions", Operator::delete_topic),
     ("topic re-creations", Operator::recreate_topic),
     ("added partitions", Operator::add_partition),
-    ("reassignments", Operator::reassign),
+    REASSIGN,
     ("cancelled reassignments", Operator::reassign_and_cancel),
     ("rebalances", Operator::rebalance),
     ("leadership transfers", Operator::transfer_leader),
@@ -77,6 +78,8 @@ pub struct Operator {
     pub lost_topics: BTreeSet<Uuid>,
     /// Then no topic is compacted, because its invariant allows no duplicates.
     producers_expire: bool,
+    /// Other values of these settings may rightly keep a cluster from converging.
+    converging: [(&'static str, String); 2],
     pending: Vec<(&'static str, oneshot::Receiver<Result<Option<Promise>>>)>,
     promises: BTreeSet<Promise>,
     requested_deletions: BTreeSet<Uuid>,
@@ -119,13 +122,17 @@ fn set_duty(cluster: Arc<Cluster>, node: i32, duty: Duty) -> AdminCall {
 }
 
 impl Operator {
-    pub fn new(rng: Rng, producers_expire: bool) -> Self {
+    pub fn new(rng: Rng, producers_expire: bool, learner_throttle: u64) -> Self {
         Self {
             rng,
             state: Arc::default(),
             successes: REQUESTS.map(|(name, _)| (name, 0)).into(),
             lost_topics: BTreeSet::new(),
             producers_expire,
+            converging: [
+                (LEARNER_THROTTLE, learner_throttle.to_string()),
+                ("balance.enable", "false".into()),
+            ],
             pending: Vec::new(),
             promises: BTreeSet::new(),
             requested_deletions: BTreeSet::new(),
@@ -225,6 +232,7 @@ impl Operator {
                     let producer = world.producers.last_mut().expect("its producer");
                     (producer.may_expire, producer.pause_ms_max) =
                         (self.producers_expire, self.rng.pick(&[200, 600, 2_000]));
+                    producer.value_bytes_max = self.rng.pick(&[1_500, 10_000]);
                 }
             }
         }
@@ -278,8 +286,9 @@ impl Operator {
             return Some(set_duty(cluster, *node, Duty::Active));
         }
         // Below this level the balancer does nothing, and its settings are refused.
-        let (key, value) = CONVERGING
-            .into_iter()
+        let (key, value) = self
+            .converging
+            .iter()
             .filter(|(key, _)| {
                 state.features >= FeatureLevel::GOSSIP || !key.starts_with("balance.")
             })
@@ -520,9 +529,9 @@ impl Operator {
 
     fn alter_brokers(&mut self, cluster: Arc<Cluster>) -> Option<AdminCall> {
         let (key, value) = dynamic_setting(&mut self.rng);
-        let node = self
-            .any_node()
-            .filter(|_| self.rng.chance(400) && CONVERGING.iter().all(|(other, _)| *other != key));
+        let node = self.any_node().filter(|_| {
+            self.rng.chance(400) && self.converging.iter().all(|(other, _)| *other != key)
+        });
         Some(alter_brokers(cluster, node, key, self.set_or_delete(value)))
     }
 

@@ -35,6 +35,8 @@ pub struct Producer {
     /// Brokers may forget it. It then takes a new ID when its sequence is refused.
     pub may_expire: bool,
     pub pause_ms_max: u64,
+    /// Not for a compacted partition.
+    pub value_bytes_max: u64,
     id: i64,
     rng: Rng,
     next_sequence: i32,
@@ -52,6 +54,7 @@ impl Producer {
             number,
             may_expire: false,
             pause_ms_max: 300,
+            value_bytes_max: 1_500,
             id: 100 + number as i64,
             partition,
             next_sequence: 0,
@@ -85,7 +88,10 @@ impl Producer {
             }
             let value = format!("{}/{}", self.id, self.next_sequence + n);
             let mut value = value.into_bytes();
-            value.extend(vec![b'.'; self.rng.range(8..1_500) as usize]);
+            value.extend_from_slice(&vec![
+                b'.';
+                self.rng.range(8..self.value_bytes_max) as usize
+            ]);
             builder
                 .push(i64::from(self.next_sequence), None, Some(&value), &[])
                 .expect("a small record");

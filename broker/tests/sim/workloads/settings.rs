@@ -22,11 +22,7 @@ const SCALED_DOWN: [&str; 3] = [
     "storage.tail_budget_bytes",
 ];
 pub const PRODUCER_EXPIRATION: &str = "kafka.producer_id_expiration_ms";
-/// Other values of these settings may rightly keep a cluster from converging.
-pub const CONVERGING: [(&str, &str); 2] = [
-    ("rpc.learner_bytes_per_second", "0"),
-    ("balance.enable", "false"),
-];
+pub const LEARNER_THROTTLE: &str = "rpc.learner_bytes_per_second";
 
 /// One of the bounds, or a number of any magnitude. Those that a short run can reach are the most frequent.
 pub fn number(rng: &mut Rng, min: i64, max: i64) -> i64 {
