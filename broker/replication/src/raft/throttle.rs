@@ -1,7 +1,7 @@
 //! A rate for what is sent to replicas that do not vote yet: filling them can wait, clients cannot.
 //!
-//! Promise: over all groups of a broker, no second carries more than the rate and one piece. Voters
-//! are never held back: the group waits for them, and one that falls behind could not catch up.
+//! Promise: over all groups of a broker, no second carries more than the rate and one piece, plus the pieces that replace
+//! cancelled ones. Voters are never held back: the group waits for them, and one that falls behind could not catch up.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -21,6 +21,19 @@ struct Rate {
     /// When the time of the last piece that was let through is over.
     free_at: Mutex<Instant>,
     changed: Notify,
+}
+
+/// The time of a piece that waits for its turn.
+struct Reservation<'a> {
+    rate: &'a Rate,
+    unused: Duration,
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        let mut free_at = self.rate.free_at.lock();
+        *free_at = free_at.checked_sub(self.unused).unwrap_or(*free_at);
+    }
 }
 
 impl Throttle {
@@ -44,25 +57,30 @@ impl Throttle {
         self.0.changed.notify_waiters();
     }
 
-    /// Waits until a piece may go. Whoever asks first goes first.
+    /// Waits until a piece may go. Whoever asks first goes first. A cancelled wait returns its time.
     pub async fn take(&self, bytes: u64) {
         let changed = self.0.changed.notified();
         let rate = self.0.bytes_per_second.load(Ordering::Relaxed);
         if rate == 0 {
             return;
         }
+        let time = Duration::from_secs_f64(bytes as f64 / rate as f64);
         let turn = {
             let mut free_at = self.0.free_at.lock();
             let turn = (*free_at).max(Instant::now());
-            let time = bytes as f64 / rate as f64;
-            *free_at = turn + Duration::from_secs_f64(time);
+            *free_at = turn + time;
             turn
+        };
+        let mut reservation = Reservation {
+            rate: &self.0,
+            unused: time,
         };
         tokio::select! {
             biased;
             () = tokio::time::sleep_until(turn) => {}
             () = changed => {}
         }
+        reservation.unused = Duration::ZERO;
     }
 }
 

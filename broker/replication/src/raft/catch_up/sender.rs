@@ -119,7 +119,24 @@ impl<'a> CatchUpSender<'a> {
         if is_exempt() {
             return Ok(());
         }
-        let segments = link.log.segments();
+        let allowed = self.exempt_growth();
+        if bytes > allowed {
+            let mut turn = pin!(link.throttle.take(bytes - allowed));
+            while timeout(THROTTLE_CHECK_INTERVAL, &mut turn).await.is_err() && !is_exempt() {
+                // The next stream gets this allowance, if a purge ends this one.
+                self.exempt_growth();
+                self.return_credit();
+                self.check_wanted()?;
+            }
+            link.unthrottled_bytes
+                .fetch_add(bytes - allowed, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Adds the bytes appended since the last call to the unthrottled ones, and returns their sum.
+    fn exempt_growth(&mut self) -> u64 {
+        let segments = self.link.log.segments();
         let (base_offset, counted) = std::mem::replace(&mut self.log_end, end_of(&segments));
         let recent = segments
             .iter()
@@ -128,16 +145,10 @@ impl<'a> CatchUpSender<'a> {
             .map(|segment| segment.bytes)
             .sum::<u64>()
             .saturating_sub(counted);
-        let allowed = link.unthrottled_bytes.fetch_add(growth, Ordering::Relaxed) + growth;
-        if bytes > allowed {
-            let mut turn = pin!(link.throttle.take(bytes - allowed));
-            while timeout(THROTTLE_CHECK_INTERVAL, &mut turn).await.is_err() && !is_exempt() {
-                self.return_credit();
-                self.check_wanted()?;
-            }
-            link.unthrottled_bytes.store(bytes, Ordering::Relaxed);
-        }
-        Ok(())
+        self.link
+            .unthrottled_bytes
+            .fetch_add(growth, Ordering::Relaxed)
+            + growth
     }
 
     /// Waits for credit of `min_bytes` or more. `final_bytes` is all that is left to send, if that is known.
