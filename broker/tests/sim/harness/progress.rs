@@ -3,7 +3,7 @@
 
 use super::broker::{Broker, DISK_BYTES};
 use super::world::World;
-use logd::cluster::Duty;
+use logd::cluster::{Duty, FeatureLevel};
 use logd::raft::Members;
 use logd_proto::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,9 +138,11 @@ struct SpaceSample {
 }
 
 impl SpaceSample {
-    /// `None` for an unlimited disk, and for one that a fault has filled.
+    /// `None` for an unlimited disk, for one that a fault has filled, and at a feature level without catch-up credits.
     fn take(world: &World, broker: &Broker) -> Option<Self> {
-        if broker.disk_bytes == DISK_BYTES {
+        if broker.disk_bytes == DISK_BYTES
+            || broker.member()?.cluster.view().features < FeatureLevel::REPLICA_PLACEMENT
+        {
             return None;
         }
         let space = broker
