@@ -40,6 +40,10 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
 /// At shutdown: few enough that each transfer is quick, and enough that they share flushes.
 const CONCURRENT_TRANSFERS_MAX: usize = 40;
 
+/// How long a stopping broker keeps responding after its transfers. A response names the new leader, whereas a closed connection
+/// makes a client back off.
+const REDIRECT_TIME: Duration = Duration::from_millis(250);
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ElectError {
     #[error("there is no such partition")]
@@ -259,6 +263,9 @@ impl LeadershipManager {
                     .count()
                     .await;
                 self.transfer_controller(TransferReason::Shutdown).await;
+                if handed > 0 {
+                    sleep(REDIRECT_TIME).await;
+                }
                 handed
             };
             match timeout(limit, all).await {

@@ -523,3 +523,21 @@ async fn a_confirmation_that_is_too_late_for_one_read_serves_the_next() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(trio.leader.lease().confirm().await);
 }
+
+#[tokio::test]
+async fn a_restarted_replica_of_an_idle_partition_takes_over_the_leadership() {
+    let trio = Trio::open().await;
+    assert_eq!(trio.append(b"value").await, Ok(0));
+    let follower = &trio.others[0].1;
+    let is_idle =
+        || follower.offsets().high_watermark == 1 && trio.leader.raft().members().lag(2) == 0;
+    until("nothing is left to send", is_idle).await;
+    follower.raft().close().await;
+    let restarted = open_on(follower.replica.disk.clone(), 2, &trio.wires).await;
+    assert!(restarted.outlook().fresh);
+    trio.leader
+        .transfer_leadership(&[], |disk| disk == 2)
+        .await
+        .unwrap();
+    restarted.raft().serving(TIMEOUT).await.unwrap();
+}
