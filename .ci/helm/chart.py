@@ -112,9 +112,8 @@ def cluster(logd: pathlib.Path, pods: list[Pod], directory: pathlib.Path) -> Ite
     with contextlib.ExitStack() as brokers:
         for pod in pods:
             brokers.enter_context(running([logd, *pod.arguments], directory / f"{pod.name}.log", env=pod.environment))
-        until(DEADLINE, "all pods are ready", lambda: all(is_ready(pod.address) for pod in pods))
-        for probe in ("livenessProbe", "readinessProbe"):
-            get(pods[0], pods[0].container[probe]["httpGet"]["path"], {})
+        probes = [pods[0].container[probe]["httpGet"]["path"] for probe in ("livenessProbe", "readinessProbe")]
+        until(DEADLINE, "all pods are ready", lambda: all(is_ready(pod.address, path) for pod in pods for path in probes))
         run(logd.with_name("logctl"), "cluster", "health", "--wait", "healthy", env=pods[0].environment)
         yield
 

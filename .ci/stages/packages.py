@@ -74,9 +74,9 @@ def running(command: list, log: pathlib.Path, **more: object):
             process.wait()
 
 
-def is_ready(address: str = "127.0.0.1") -> bool:
+def is_ready(address: str = "127.0.0.1", path: str = "/readyz") -> bool:
     with contextlib.suppress(OSError):
-        return urllib.request.urlopen(f"http://{address}:{ADMIN}/readyz", timeout=5).status == 200
+        return urllib.request.urlopen(f"http://{address}:{ADMIN}{path}", timeout=5).status == 200
     return False
 
 
@@ -259,7 +259,7 @@ def check_kubernetes(packages: pathlib.Path, scratch: pathlib.Path) -> None:
         for address in pods.values():
             until(90, "the brokers form a cluster", lambda: is_ready(address))
             for path in probes:
-                assert urllib.request.urlopen(f"http://{address}:{ADMIN}{path}", timeout=5).status == 200
+                until(60, f"{path} passes", lambda: is_ready(address, path))
         logctl = [packages / "logctl", "--brokers", "logd:9092"]
         run(*logctl, "topic", "create", "payments", "-p", 3, "-r", len(pods))
         takes_a_record(*logctl)

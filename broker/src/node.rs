@@ -5,6 +5,7 @@
 mod audit;
 mod authentication;
 mod background;
+mod catch_up;
 mod certificate_check;
 mod certificates;
 mod coordinators;

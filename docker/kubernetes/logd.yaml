@@ -50,7 +50,7 @@ spec:
   replicas: 3
   # A new cluster forms only when all its seeds are running. Rolling updates still restart one pod at a time.
   podManagementPolicy: Parallel
-  # Time to catch up before an update takes the next broker.
+  # A pod is ready once its replicas are in sync. This is the time for its leaderships to return.
   minReadySeconds: 30
   selector:
     matchLabels: { app.kubernetes.io/name: logd }
@@ -104,7 +104,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: { path: /readyz, port: admin }
+            httpGet: { path: "/readyz?in_sync", port: admin }
             periodSeconds: 5
             timeoutSeconds: 5
           resources:

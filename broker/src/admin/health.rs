@@ -46,6 +46,7 @@ impl fmt::Display for Phase {
 #[derive(Debug, Clone)]
 pub struct Health {
     phase: Arc<Mutex<Phase>>,
+    lagging_partitions: Arc<Mutex<Option<usize>>>,
     born: Instant,
 }
 
@@ -53,6 +54,7 @@ impl Default for Health {
     fn default() -> Self {
         Self {
             phase: Arc::new(Mutex::new(Phase::Starting)),
+            lagging_partitions: Arc::default(),
             born: Instant::now(),
         }
     }
@@ -65,6 +67,15 @@ impl Health {
 
     pub fn set(&self, phase: Phase) {
         *self.phase.lock() = phase;
+    }
+
+    /// The partitions whose ISR this broker has yet to join after its start; `None` until they are counted.
+    pub fn lagging_partitions(&self) -> Option<usize> {
+        *self.lagging_partitions.lock()
+    }
+
+    pub fn set_lagging_partitions(&self, count: usize) {
+        *self.lagging_partitions.lock() = Some(count);
     }
 
     pub fn uptime(&self) -> Duration {

@@ -12,7 +12,7 @@ pub use guard::{Guard, read_token};
 pub use health::{Health, Phase};
 
 use crate::tls::Certificates;
-use axum::extract::{Request, State};
+use axum::extract::{RawQuery, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
@@ -131,8 +131,22 @@ async fn started(State(health): State<Health>) -> Response {
     )
 }
 
-async fn ready(State(health): State<Health>) -> Response {
-    probe(health.phase() == Phase::Ready, &health)
+async fn ready(State(health): State<Health>, RawQuery(query): RawQuery) -> Response {
+    let is_ready = health.phase() == Phase::Ready;
+    let mut parameters = query.iter().flat_map(|query| query.split('&'));
+    let wants_isr = parameters.any(|parameter| parameter.split('=').next() == Some("in_sync"));
+    match health.lagging_partitions() {
+        lagging if is_ready && wants_isr && lagging != Some(0) => {
+            let count =
+                lagging.map_or(String::new(), |count| format!(", partitions left: {count}"));
+            (
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("catching up{count}\n"),
+            )
+                .into_response()
+        }
+        _ => probe(is_ready, &health),
+    }
 }
 
 async fn metrics(State(health): State<Health>) -> Response {

@@ -104,6 +104,10 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         resources::apply_once(file, &member.cluster, &internal, seeds, &mut tasks).await;
     }
 
+    tasks.spawn(super::catch_up::report_until_in_sync(
+        member.cluster.clone(),
+        health.clone(),
+    ));
     health.set(Phase::Ready);
     metrics::set_ready(true);
     Ok(Node {

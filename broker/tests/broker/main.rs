@@ -15,6 +15,7 @@ mod addresses;
 mod admin;
 mod audit_log;
 mod bad_days;
+mod catch_up;
 mod cluster_admin;
 mod cluster_away;
 mod cluster_balance;

@@ -234,7 +234,7 @@ pub fn metric(admin: SocketAddr, series: &str) -> f64 {
 }
 
 /// One page of an admin port.
-fn page(admin: SocketAddr, path: &str) -> String {
+pub fn page(admin: SocketAddr, path: &str) -> String {
     try_page(admin, path).expect("the admin port responds")
 }
 
