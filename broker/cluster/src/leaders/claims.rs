@@ -84,7 +84,7 @@ impl LeadershipManager {
             return false;
         }
         // As in Kafka, the ISR survives a leader change, and a new partition begins with all its replicas.
-        let progress = partition.raft().progress();
+        let progress = &partition.raft().progress;
         match self.leaders.get(&partition.topic_id(), partition.index()) {
             Some(previous) if previous.generation != partition.generation() => {
                 progress.inherit_isr(&[])

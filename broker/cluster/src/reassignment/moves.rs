@@ -77,7 +77,7 @@ fn count_copies<'a>(
     assigned: impl Iterator<Item = (&'a i32, &'a DiskId)>,
     is_alive: impl Fn(DiskId) -> bool,
 ) {
-    let progress = partition.raft().progress();
+    let progress = &partition.raft().progress;
     for (&node, &disk) in assigned.filter(|(_, disk)| !members.is_in_sync(**disk)) {
         let blocker = match is_alive(disk) {
             true => progress.lacks_space(disk).then_some(CopyBlocker::DiskSpace),
@@ -171,7 +171,7 @@ impl ReassignmentTask {
             let is_copying = now.learners.iter().any(|disk| {
                 alive(*disk)
                     && !now.is_caught_up(*disk)
-                    && !partition.raft().progress().lacks_space(*disk)
+                    && !partition.raft().progress.lacks_space(*disk)
             });
             if is_copying && !failed_over {
                 slots.occupy(kind);

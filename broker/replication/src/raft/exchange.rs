@@ -14,6 +14,7 @@ use super::catch_up::{CatchUpReceiver, CreditUse, ReceiverLimits};
 use super::files::{Inbox, Travelling};
 use super::handle::RaftHandle;
 use super::parcels::Parcels;
+use super::progress::ReplicationProgress;
 use super::role::RoleCell;
 use super::room::{
     FullDisks, Gate, NO_HEADROOM, NO_ROOM, TOO_FAST, id_of, needs_room, taken_up_to,
@@ -34,7 +35,7 @@ use openraft::raft::TransferLeaderRequest;
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Whether a disk's broker has been heard a moment ago.
 pub type Hears = Arc<dyn Fn(DiskId) -> bool + Send + Sync>;
@@ -137,6 +138,7 @@ impl Exchange {
         raft: RaftHandle,
         role: Arc<RoleCell>,
         inbox: Inbox,
+        progress: Arc<ReplicationProgress>,
     ) {
         let key = log.key();
         let endpoint = GroupEndpoint {
@@ -155,7 +157,7 @@ impl Exchange {
             gate: Gate::default(),
             catch_up: self.catch_up.clone(),
             may_have_credit: AtomicBool::new(false),
-            deferred_index: AtomicU64::new(0),
+            progress,
             inbox,
         };
         self.groups.write().insert(key, Arc::new(endpoint));
@@ -209,13 +211,6 @@ impl Exchange {
         })
     }
 
-    pub(super) fn deferred_index(&self, key: &LogKey) -> u64 {
-        let groups = self.groups.read();
-        groups.get(key).map_or(0, |endpoint| {
-            endpoint.deferred_index.load(Ordering::Relaxed)
-        })
-    }
-
     fn find(&self, message: GroupMessage) -> Result<(Arc<GroupEndpoint>, Kind), String> {
         let topic = <[u8; 16]>::try_from(&message.topic_id[..])
             .map_err(|_| format!("a topic id of {} bytes", message.topic_id.len()))?;
@@ -263,8 +258,7 @@ struct GroupEndpoint {
     catch_up: Arc<CatchUpReceiver>,
     /// Keeps live traffic off the lock of `catch_up`.
     may_have_credit: AtomicBool,
-    /// The leader's commit index when this replica last refused records, or was asked for credit.
-    deferred_index: AtomicU64,
+    progress: Arc<ReplicationProgress>,
     inbox: Inbox,
 }
 
@@ -322,8 +316,7 @@ impl GroupEndpoint {
         leader: DiskId,
         request: &rpc::CreditRequest,
     ) -> rpc::CreditResponse {
-        self.deferred_index
-            .fetch_max(request.commit_index, Ordering::Relaxed);
+        self.progress.note_deferred(request.commit_index);
         let has_room = self.has_room();
         if !has_room || !self.has_headroom() {
             return rpc::CreditResponse {
@@ -402,8 +395,7 @@ impl GroupEndpoint {
                     .filter(|why| credit.is_none() || *why != TOO_FAST)
                 {
                     let commit_index = request.committed.map_or(0, |id| id.index);
-                    self.deferred_index
-                        .fetch_max(commit_index, Ordering::Relaxed);
+                    self.progress.note_deferred(commit_index);
                     cut = self.cut(request, why);
                     if cut.is_none() {
                         return Box::pin(std::future::ready(Kind::Refused(why.into())));

@@ -79,7 +79,7 @@ pub struct Group<A: Apply> {
     pub(super) raft: RaftHandle,
     pub(super) server_metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     pub(super) voter_cache: VoterCache,
-    pub(super) progress: Arc<ReplicationProgress>,
+    pub progress: Arc<ReplicationProgress>,
     pub(super) machine: Machine,
     pub(crate) proposals: Arc<ProposalQueue>,
     owner: OwnerHandle<A>,
@@ -151,7 +151,14 @@ impl<A: Apply> Group<A> {
             timers: spec.timers,
             client_data: spec.client_data,
         };
-        exchange.open(registration, log, raft.clone(), role.clone(), inbox);
+        exchange.open(
+            registration,
+            log,
+            raft.clone(),
+            role.clone(),
+            inbox,
+            progress.clone(),
+        );
         let group = Self {
             name: spec.name.clone(),
             replica: spec.replica,
@@ -288,11 +295,6 @@ impl<A: Apply> Group<A> {
     /// Consumers read from a follower: from now on, followers learn of each commit without delay.
     pub fn expect_follower_reads(&self) {
         self.delays_commits.store(false, Ordering::Relaxed);
-    }
-
-    /// Whether this follower lacks committed entries that it has refused, or that wait for its credit.
-    pub fn is_catching_up(&self) -> bool {
-        self.last_entry().1 < self.exchange.deferred_index(&self.key)
     }
 
     /// Looks at the owner under the lock that applies entries: be quick.

@@ -5,7 +5,7 @@
 //! Not here: who should be in it (`cluster`).
 
 use super::group::Group;
-use super::progress::{Members, ReplicationProgress};
+use super::progress::Members;
 use super::proposal::{ProposeError, refused};
 use super::state_machine::Apply;
 use super::types::{DiskId, Membership, Payload, TypeConfig};
@@ -22,10 +22,6 @@ impl<A: Apply> Group<A> {
     /// The members, and how far the followers are if this replica leads.
     pub fn members(&self) -> Members {
         self.progress.members()
-    }
-
-    pub fn progress(&self) -> &ReplicationProgress {
-        &self.progress
     }
 
     /// Returns whether this replica has applied the entry at `index` within `timeout`.

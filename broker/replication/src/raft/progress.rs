@@ -10,6 +10,7 @@ use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{OnceLock, Weak};
 use tokio::time::Instant;
 
@@ -122,6 +123,8 @@ pub struct ReplicationProgress {
     /// `None` for a group whose entries a full disk still takes.
     full_disks: Option<FullDisks>,
     log: Log,
+    /// The leader's commit index when this replica last refused records, or was asked for credit.
+    deferred_index: AtomicU64,
     /// Locked before the metrics, so that samples are applied in order.
     current: Mutex<TermProgress>,
 }
@@ -138,6 +141,7 @@ impl ReplicationProgress {
             full_disks,
             log,
             current: Mutex::default(),
+            deferred_index: AtomicU64::new(0),
         }
     }
 
@@ -216,6 +220,17 @@ impl ReplicationProgress {
         let matched = members.matched.get(&disk).copied().unwrap_or(0);
         let lacking = bytes_after(&self.log.segments(), self.log.bounds().first_index, matched);
         lacking.saturating_sub(self.with_copy(disk, |copy| copy.file_bytes_sent))
+    }
+
+    /// Whether this follower lacks committed entries that it has refused, or that wait for its credit.
+    pub fn is_catching_up(&self) -> bool {
+        self.log.bounds().last.map_or(0, |id| id.index)
+            < self.deferred_index.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_deferred(&self, commit_index: u64) {
+        self.deferred_index
+            .fetch_max(commit_index, Ordering::Relaxed);
     }
 
     /// Whether the copy to a member waits for disk space.

@@ -200,7 +200,7 @@ impl LogReader {
         let raft = &self.replica.raft;
         let leader = raft.outlook().leader.filter(|l| *l != self.replica.id);
         let is_connected = leader.is_some_and(|l| self.lease.reaches(l)) && raft.hears_leader();
-        if !is_connected || raft.is_catching_up() || self.replica.misses_entries() {
+        if !is_connected || raft.progress.is_catching_up() || self.replica.misses_entries() {
             return Err(ReadError::NotLeader {
                 leader: leadership.leader,
                 epoch: leadership.epoch,

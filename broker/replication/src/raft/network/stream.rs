@@ -1,7 +1,7 @@
 //! Turns openraft's requests for one replica into appends. Live traffic passes unchanged. A backlog is cut to the credit that
 //! the replica's broker grants, and is sent only once probes have shown that the replica lacks it.
 
-use super::{Peer, Prepared, pacing_failed};
+use super::peer::{Peer, Prepared, pacing_failed};
 use crate::raft::catch_up::{CatchUpSender, CreditOutcome, PacingError};
 use crate::raft::pipeline::InFlightAppend;
 use crate::raft::room::{id_of, needs_room};
