@@ -77,7 +77,7 @@ impl LeadershipManager {
         }
     }
 
-    /// Returns whether a connected voter has yet to catch up.
+    /// Returns whether the members are changing, or a connected voter has yet to catch up.
     fn claim(&self, partition: &Partition) -> bool {
         let leadership = partition.leadership();
         if !leadership.serving {
@@ -85,7 +85,8 @@ impl LeadershipManager {
         }
         // As in Kafka, the ISR survives a leader change, and a new partition begins with all its replicas.
         let progress = &partition.raft().progress;
-        match self.leaders.get(&partition.topic_id(), partition.index()) {
+        let previous = self.leaders.get(&partition.topic_id(), partition.index());
+        match &previous {
             Some(previous) if previous.generation != partition.generation() => {
                 progress.inherit_isr(&[])
             }
@@ -97,8 +98,16 @@ impl LeadershipManager {
         }
         let me = self.metadata.disk();
         let members = partition.raft().members();
-        let is_in_sync =
-            |r: &DiskId| *r == me || members.is_in_sync(*r) && !self.detector.disk_is_stalled(*r);
+        // Until its promotion is committed, a replica does not make up for the loss of another.
+        let may_join = |r: &DiskId| {
+            !members.changing
+                || previous
+                    .as_ref()
+                    .is_none_or(|claim| claim.in_sync.contains(r))
+        };
+        let is_in_sync = |r: &DiskId| {
+            *r == me || members.is_in_sync(*r) && may_join(r) && !self.detector.disk_is_stalled(*r)
+        };
         let claim = Claim {
             generation: partition.generation(),
             term: leadership.term,
@@ -110,9 +119,10 @@ impl LeadershipManager {
         };
         self.leaders
             .claim(partition.topic_id(), partition.index(), claim);
-        members
-            .voters
-            .iter()
-            .any(|r| !members.is_caught_up(*r) && self.detector.is_alive(*r))
+        members.changing
+            || members
+                .voters
+                .iter()
+                .any(|r| !members.is_caught_up(*r) && self.detector.is_alive(*r))
     }
 }
