@@ -13,6 +13,7 @@ use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use super::show::find;
+use crate::copies;
 use crate::operator::Operator;
 use crate::placement;
 use crate::watch::{Step, until_over};
@@ -174,7 +175,8 @@ pub(super) async fn decommission(
             count(moving.into(), "move")
         )];
         progress.extend(decommission_obstacles(operator, node_id).await);
-        Ok(Step::Going(progress.join("; ")))
+        let line = copies::with_progress(operator, progress.join("; "), |_| true).await;
+        Ok(Step::Going(line))
     })
     .await?;
     show(context, node_id, "decommissioned")
