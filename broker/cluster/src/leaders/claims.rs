@@ -80,7 +80,7 @@ impl LeadershipManager {
     /// Returns whether the members are changing, or a connected voter has yet to catch up.
     fn claim(&self, partition: &Partition) -> bool {
         let leadership = partition.leadership();
-        if !leadership.serving {
+        if leadership.leader != Some(self.metadata.node_id()) {
             return false;
         }
         // As in Kafka, the ISR survives a leader change, and a new partition begins with all its replicas.
@@ -88,13 +88,17 @@ impl LeadershipManager {
         let previous = self.leaders.get(&partition.topic_id(), partition.index());
         match &previous {
             Some(previous) if previous.generation != partition.generation() => {
-                progress.inherit_isr(&[])
+                progress.inherit_isr(leadership.term, &[])
             }
             Some(previous) if previous.term != leadership.term => {
-                progress.inherit_isr(&previous.in_sync)
+                progress.inherit_isr(leadership.term, &previous.in_sync)
             }
-            None if partition.offsets().log_end > 0 => progress.inherit_isr(&[]),
+            None if partition.offsets().log_end > 0 => progress.inherit_isr(leadership.term, &[]),
             _ => {}
+        }
+        // A leader may need a lagging replica before it can serve, and that copy must be paced too.
+        if !leadership.serving {
+            return false;
         }
         let me = self.metadata.disk();
         let members = partition.raft().members();

@@ -112,6 +112,8 @@ struct FollowerProgress {
 struct TermProgress {
     term: Option<u64>,
     followers: Vec<FollowerProgress>,
+    /// A term of this leader, and the ISR before it.
+    inherited_isr: (u64, Vec<DiskId>),
 }
 
 /// Shared by a group and its replication tasks.
@@ -164,7 +166,11 @@ impl ReplicationProgress {
         };
         let (term, now) = (metrics.current_term, Instant::now());
         let is_new_term = current.term.replace(term) != Some(term);
-        let followers = &mut current.followers;
+        let TermProgress {
+            followers,
+            inherited_isr,
+            ..
+        } = &mut *current;
         followers.retain(|follower| !is_new_term && members.contains(follower.disk));
         // A leader knows the commit index only once it has committed an entry of its own term.
         let committed = metrics
@@ -196,6 +202,9 @@ impl ReplicationProgress {
                     followers.push(FollowerProgress { disk, sync, copy });
                     followers.len() - 1
                 });
+            if inherited_isr.0 == term && !inherited_isr.1.contains(&disk) {
+                followers[at].sync.disinherit();
+            }
             let state = followers[at].sync.update(sample, now);
             if state == SyncState::CaughtUp {
                 followers[at].copy = CopyState::default();
@@ -206,13 +215,8 @@ impl ReplicationProgress {
     }
 
     /// Tells a new leader its predecessor's ISR. Until then it assumes that every connected voter was in sync.
-    pub fn inherit_isr(&self, isr: &[DiskId]) {
-        self.members();
-        for follower in &mut self.current.lock().followers {
-            if !isr.contains(&follower.disk) {
-                follower.sync.disinherit();
-            }
-        }
+    pub fn inherit_isr(&self, term: u64, isr: &[DiskId]) {
+        self.current.lock().inherited_isr = (term, isr.to_vec());
     }
 
     /// Estimates the bytes that a disk lacks of this log, without I/O. It need not be a member yet.
