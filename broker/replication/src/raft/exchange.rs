@@ -205,7 +205,6 @@ impl Exchange {
         Box::pin(async move {
             match endpoint {
                 None => credit_response(Status::NotOpen),
-                Some(_) if request.max_bytes == 0 => credit_response(Status::Granted),
                 Some(endpoint) => endpoint.grant_credit(leader, &request).await,
             }
         })
@@ -317,6 +316,9 @@ impl GroupEndpoint {
         request: &rpc::CreditRequest,
     ) -> rpc::CreditResponse {
         self.progress.note_deferred(request.commit_index);
+        if request.max_bytes == 0 {
+            return credit_response(Status::Granted);
+        }
         let has_room = self.has_room();
         if !has_room || !self.has_headroom() {
             return rpc::CreditResponse {

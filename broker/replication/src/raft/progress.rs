@@ -226,7 +226,7 @@ impl ReplicationProgress {
         lacking.saturating_sub(self.with_copy(disk, |copy| copy.file_bytes_sent))
     }
 
-    /// Whether this follower lacks committed entries that it has refused, or that wait for its credit.
+    /// Whether this follower lacks committed entries that it has refused, or that its leader has reported as late.
     pub fn is_catching_up(&self) -> bool {
         self.log.bounds().last.map_or(0, |id| id.index)
             < self.deferred_index.load(Ordering::Relaxed)

@@ -213,9 +213,22 @@ impl<'a> CatchUpSender<'a> {
 
     /// Lets other copies use the credit that is left. If the message is lost, the credit expires.
     pub fn return_credit(&mut self) {
-        if self.credit_bytes > 0
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-            && let Some(response) = self.request(CreditRequest::default())
+        if self.credit_bytes > 0 {
+            self.notify(CreditRequest::default());
+        }
+    }
+
+    /// Makes a follower that needs no credit send its consumers to the leader, until it has reached `commit_index`.
+    pub fn report_lag(&mut self, commit_index: u64) {
+        self.notify(CreditRequest {
+            commit_index,
+            ..CreditRequest::default()
+        });
+    }
+
+    fn notify(&mut self, request: CreditRequest) {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current()
+            && let Some(response) = self.request(request)
         {
             runtime.spawn(response);
         }

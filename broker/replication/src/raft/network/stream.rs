@@ -5,6 +5,7 @@ use super::peer::{Peer, Prepared, pacing_failed};
 use crate::raft::catch_up::{CatchUpSender, CreditOutcome, PacingError};
 use crate::raft::pipeline::InFlightAppend;
 use crate::raft::room::{id_of, needs_room};
+use crate::raft::sync_state::SyncState;
 use crate::raft::types::{AppendResult, TypeConfig};
 use crate::raft::wire::{self, AppendRange, entry_bytes, payload_bytes};
 use futures_util::future::try_join3;
@@ -122,7 +123,11 @@ where
         {
             return Ok(Prepared::Answered(result));
         }
-        if !was_refused && link.progress.members().is_in_sync(link.to) {
+        let members = link.progress.members();
+        if !was_refused && members.is_in_sync(link.to) {
+            if members.sync.get(&link.to) == Some(&SyncState::Lagging) {
+                sender.report_lag(members.applied);
+            }
             self.sender = None;
             return Ok(Prepared::Whole(request));
         }
