@@ -319,6 +319,7 @@ impl GroupEndpoint {
         if request.max_bytes == 0 {
             return credit_response(Status::Granted);
         }
+        self.inbox.touch();
         let has_room = self.has_room();
         if !has_room || !self.has_headroom() {
             return rpc::CreditResponse {

@@ -216,6 +216,18 @@ impl Inbox {
         begun.take_if(|_| whole).map(|b| b.files)
     }
 
+    /// Keeps a copy whose leader is waiting for credit.
+    pub fn touch(&self) {
+        if let Some(begun) = self
+            .begun
+            .try_lock()
+            .as_deref_mut()
+            .and_then(Option::as_mut)
+        {
+            begun.touched = Instant::now();
+        }
+    }
+
     /// Throws away a copy that makes no progress.
     pub fn sweep(&self) {
         // If the lock is taken, a piece is being written, so the copy goes on.
