@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use logd_proto::Uuid;
 use logd_replication::partition::{Partition, Registry};
 use logd_replication::peers::{FailureDetector, PeerState};
-use logd_replication::raft::{DiskId, Members, ProposeError};
+use logd_replication::raft::{DiskId, LearnerPurpose, Members, ProposeError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -163,10 +163,14 @@ impl ReassignmentTask {
             }
             // The replica that a failover left behind only catches up, and takes no turn from reassignments.
             let failed_over = state.failovers.is_open(&key.0, key.1);
-            let kind = match now.voters.iter().all(|voter| alive(*voter)) {
-                true => CopyKind::Move,
-                false => CopyKind::Repair,
+            let has_lost_voter = !now.voters.iter().all(|voter| alive(*voter));
+            let (kind, purpose) = match has_lost_voter || now.voters.len() == 1 && wanted.len() > 1
+            {
+                _ if failed_over => (CopyKind::Repair, LearnerPurpose::Rejoin),
+                true => (CopyKind::Repair, LearnerPurpose::Repair),
+                false => (CopyKind::Move, LearnerPurpose::Move),
             };
+            partition.raft().progress.set_learner_purpose(purpose);
             has_learners |= now.learners.iter().any(|disk| alive(*disk));
             let is_copying = now.learners.iter().any(|disk| {
                 alive(*disk)

@@ -9,7 +9,7 @@ pub const MOVING_AT_ONCE: usize = 16;
 /// Ordered by urgency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CopyKind {
-    /// The partition has lost a voter.
+    /// The partition lacks a voter.
     Repair,
     Move,
 }

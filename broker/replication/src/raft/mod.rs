@@ -68,7 +68,7 @@ pub use leadership::Outlook;
 #[cfg(feature = "mutants")]
 pub use mutants::TieredMutant;
 pub use parcels::together_bytes_max;
-pub use progress::{Members, ReplicationProgress};
+pub use progress::{LearnerPurpose, Members, ReplicationProgress};
 pub use proposal::{Pending, ProposeError, Refusal};
 pub use replay::replay_local;
 pub use role::{OnRole, Role};

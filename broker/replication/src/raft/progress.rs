@@ -102,6 +102,17 @@ pub(super) struct CopyState {
     pub file_bytes_sent: u64,
 }
 
+/// Why a group has learners.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum LearnerPurpose {
+    #[default]
+    Move,
+    /// The partition has lost a voter, or has only one although it should have more.
+    Repair,
+    /// A replica returns after a two-replica failover. Like a voter, it may use its disk down to the reserve.
+    Rejoin,
+}
+
 struct FollowerProgress {
     disk: DiskId,
     sync: SyncTracker,
@@ -112,6 +123,7 @@ struct FollowerProgress {
 struct TermProgress {
     term: Option<u64>,
     followers: Vec<FollowerProgress>,
+    learner_purpose: LearnerPurpose,
     /// A term of this leader, and the ISR before it.
     inherited_isr: (u64, Vec<DiskId>),
 }
@@ -217,6 +229,14 @@ impl ReplicationProgress {
     /// Tells a new leader its predecessor's ISR. Until then it assumes that every connected voter was in sync.
     pub fn inherit_isr(&self, term: u64, isr: &[DiskId]) {
         self.current.lock().inherited_isr = (term, isr.to_vec());
+    }
+
+    pub fn set_learner_purpose(&self, purpose: LearnerPurpose) {
+        self.current.lock().learner_purpose = purpose;
+    }
+
+    pub(super) fn learner_purpose(&self) -> LearnerPurpose {
+        self.current.lock().learner_purpose
     }
 
     /// Estimates the bytes that a disk lacks of this log, without I/O. It need not be a member yet.

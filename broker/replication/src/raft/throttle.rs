@@ -21,6 +21,8 @@ struct Rate {
     /// When the time of the last piece that was let through is over.
     free_at: Mutex<Instant>,
     changed: Notify,
+    /// Held by the one background piece that has a place in the queue.
+    background: tokio::sync::Mutex<()>,
 }
 
 /// The time of a piece that waits for its turn.
@@ -43,6 +45,7 @@ impl Throttle {
             bytes_per_second: bytes_per_second.into(),
             free_at: Mutex::new(Instant::now()),
             changed: Notify::new(),
+            background: tokio::sync::Mutex::new(()),
         }))
     }
 
@@ -55,6 +58,12 @@ impl Throttle {
         }
         *self.0.free_at.lock() = Instant::now();
         self.0.changed.notify_waiters();
+    }
+
+    /// As [`Throttle::take`], but all callers of this method together get the share of one other caller.
+    pub async fn take_in_background(&self, bytes: u64) {
+        let _place = self.0.background.lock().await;
+        self.take(bytes).await;
     }
 
     /// Waits until a piece may go. Whoever asks first goes first. A cancelled wait returns its time.
@@ -87,6 +96,19 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_repair_does_not_queue_behind_every_move() {
+        let (throttle, begun) = (Throttle::new(1_000), Instant::now());
+        let moves =
+            futures_util::future::join_all((0..16).map(|_| throttle.take_in_background(1_000)));
+        let repair = async {
+            throttle.take(1_000).await;
+            begun.elapsed().as_secs()
+        };
+        assert_eq!(futures_util::future::join(moves, repair).await.1, 2);
+        assert_eq!(begun.elapsed().as_secs(), 16);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn pieces_of_all_who_share_a_rate_take_their_time() {

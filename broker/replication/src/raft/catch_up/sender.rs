@@ -1,7 +1,7 @@
 //! The leader's side of catch-up: it waits for the learner throttle, and for the receiver's credit.
 
 use super::receiver::CREDIT_WAIT;
-use crate::raft::progress::{Members, ReplicationProgress};
+use crate::raft::progress::{LearnerPurpose, Members, ReplicationProgress};
 use crate::raft::room::FullDisks;
 use crate::raft::throttle::Throttle;
 use crate::raft::transport::{CreditFuture, Transport};
@@ -121,7 +121,12 @@ impl<'a> CatchUpSender<'a> {
         }
         let allowed = self.exempt_growth();
         if bytes > allowed {
-            let mut turn = pin!(link.throttle.take(bytes - allowed));
+            let mut turn = pin!(async {
+                match link.progress.learner_purpose() {
+                    LearnerPurpose::Move => link.throttle.take_in_background(bytes - allowed).await,
+                    _ => link.throttle.take(bytes - allowed).await,
+                }
+            });
             while timeout(THROTTLE_CHECK_INTERVAL, &mut turn).await.is_err() && !is_exempt() {
                 // The next stream gets this allowance, if a purge ends this one.
                 self.exempt_growth();
@@ -163,8 +168,9 @@ impl<'a> CatchUpSender<'a> {
         while self.credit_bytes < min_bytes {
             let (members, retry_at) = (progress.members(), Instant::now() + CREDIT_WAIT);
             let request = CreditRequest {
-                priority: priority(&members, *to).into(),
-                learner: members.learners.contains(to),
+                priority: priority(&members, *to, progress.learner_purpose()).into(),
+                learner: members.learners.contains(to)
+                    && progress.learner_purpose() != LearnerPurpose::Rejoin,
                 min_bytes,
                 max_bytes: final_bytes.unwrap_or(CREDIT_AHEAD_BYTES).max(min_bytes),
                 remaining_bytes: progress.remaining_bytes(&members, *to),
@@ -260,12 +266,12 @@ fn end_of(segments: &[SegmentInfo]) -> (i64, u64) {
         .map_or((0, 0), |last| (last.base_offset, last.bytes))
 }
 
-fn priority(members: &Members, replica: DiskId) -> Priority {
+fn priority(members: &Members, replica: DiskId, purpose: LearnerPurpose) -> Priority {
     let (in_sync, voters) = (members.isr().count(), members.voters.len());
     match members.voters.contains(&replica) {
         true if members.is_in_sync(replica) => Priority::InSync,
         true if 2 * in_sync <= voters => Priority::Quorum,
-        _ if in_sync < voters => Priority::Repair,
+        _ if in_sync < voters || purpose != LearnerPurpose::Move => Priority::Repair,
         _ => Priority::Move,
     }
 }
