@@ -53,7 +53,11 @@ pub(super) fn protect_earlier_placements(state: &mut ClusterState) {
     };
     for topic in state.topics.values_mut() {
         for index in 0..topic.partitions.len() {
-            if shares_rack(&topic.partitions[index]) {
+            let replicas = &topic.partitions[index];
+            // Racks may be configured later.
+            let may_share_rack =
+                replicas.len() > 1 && replicas.iter().any(|node| rack_of(node).is_none());
+            if shares_rack(replicas) || may_share_rack && !topic.internal {
                 Arc::make_mut(topic).manually_placed.insert(index as i32);
             }
         }

@@ -103,6 +103,11 @@ impl ClusterState {
                 (target, cancelled)
             }
         };
+        // A decommissioning or a new replication factor leaves the other replicas where an operator put them.
+        let is_rebalanced = target.len() == now.len()
+            && now
+                .iter()
+                .any(|node| !target.contains(node) && self.duty(*node) != Duty::Leaving);
         let Some(topic) = self.topics.get_mut(&wanted.topic.0).map(Arc::make_mut) else {
             return Err(MoveRefusal::UnknownPartition);
         };
@@ -115,7 +120,9 @@ impl ClusterState {
         } else if set(&target) != set(&now) {
             topic.moves.entry(index).or_insert(now);
             topic.moved.insert(index);
-            topic.manually_placed.remove(&index);
+            if is_rebalanced {
+                topic.manually_placed.remove(&index);
+            }
         }
         if let Some(slot) = topic.partitions.get_mut(index as usize) {
             *slot = target;
