@@ -3,7 +3,7 @@
 use super::space_tests::{measured, received};
 use super::spread_tests::all_lists;
 use super::tests::{carry_out, cluster, input, topic};
-use crate::metadata::command::{Command, Move, PlacementRepair, TopicRecord};
+use crate::metadata::command::{Command, Duty, Move, PlacementRepair, TopicId, TopicRecord};
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::state::ClusterState;
 use crate::reassignment::repair::RepairMode::{self, Automatic, InProgress, Manual};
@@ -194,4 +194,26 @@ proptest! {
             prop_assert_eq!(survival(&racks, old) == best, *old == new);
         }
     }
+}
+
+#[test]
+fn an_earlier_placement_without_racks_stays_manual_through_a_decommissioning() {
+    let mut state = cluster(&[None; 4], vec![topic(1, vec![vec![1, 2, 3]], None)]);
+    state.features = FeatureLevel::new(15);
+    state.apply(Command::RaiseFeatureLevel {
+        level: FeatureLevel::REPLICA_PLACEMENT,
+        starts: state
+            .brokers
+            .values()
+            .map(|b| (b.replica, b.start))
+            .collect(),
+    });
+    state.duties.insert(3, Duty::Leaving);
+    let change = Move {
+        topic: TopicId(state.topic("t1").unwrap().id),
+        partition: 0,
+        target: Some(vec![1, 2, 4]),
+    };
+    carry_out(&mut state, vec![change]);
+    assert_eq!(state.topic("t1").unwrap().manually_placed, [0].into());
 }

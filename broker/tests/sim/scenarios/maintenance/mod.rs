@@ -252,3 +252,27 @@ fn a_copy_ends_although_retention_outruns_its_throttle() {
     cluster.reassign(&orders, &[0, 1]);
     cluster.wait_in_sync(1, &orders, 60_000);
 }
+
+#[test]
+fn a_backlog_stays_paced_when_its_leader_fails() {
+    let mut cluster = ScriptedCluster::start(3);
+    let orders = cluster.create("orders", 1, &[2]);
+    let history = restart_on_a_slow_disk(&mut cluster);
+    cluster.produce(&orders, 50_000, 200);
+    cluster.kill(0);
+    cluster.wait_in_sync(2, &history, 60_000);
+    cluster.check_write_gaps(1_000);
+}
+
+#[test]
+fn a_slow_follower_gives_up_its_consumers_while_it_is_still_in_sync() {
+    let mut cluster = ScriptedCluster::start(3);
+    let orders = cluster.create("orders", 1, &[0, 1, 2]);
+    cluster.world.brokers[2].disk_bytes_per_second = MB;
+    cluster.produce(&orders, 100_000, 50);
+    cluster.wait("the follower to notice its lag", 15_000, |c| {
+        let replica = c.broker(2).partition(orders.start);
+        replica.is_some_and(|replica| replica.raft().progress.is_catching_up())
+    });
+    cluster.check(cluster.is_in_sync(2, &orders), "the ISR has shrunk");
+}
