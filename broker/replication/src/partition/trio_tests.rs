@@ -534,7 +534,6 @@ async fn a_restarted_replica_of_an_idle_partition_takes_over_the_leadership() {
     until("nothing is left to send", is_idle).await;
     follower.raft().close().await;
     let restarted = open_on(follower.replica.disk.clone(), 2, &trio.wires).await;
-    assert!(restarted.outlook().fresh);
     trio.leader
         .transfer_leadership(&[], |disk| disk == 2)
         .await

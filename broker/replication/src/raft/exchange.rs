@@ -21,7 +21,7 @@ use super::room::{
 };
 use super::runtime::{Scheduler, off_the_loop};
 use super::snapshot_install::install_snapshot;
-use super::types::{DiskId, Timers, TypeConfig, log_id};
+use super::types::{DiskId, Timers};
 use super::vote::vote_ignoring_lease;
 use super::wire;
 use futures_util::future::BoxFuture;
@@ -31,7 +31,6 @@ use logd_proto::rpc::v1::{self as rpc, GroupMessage};
 use logd_storage::{Log, LogKey};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::TransferLeaderRequest;
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -482,22 +481,6 @@ impl GroupEndpoint {
         Ok(Kind::Appended(wire::appended_out(response)))
     }
 
-    /// Whether this replica is asked to lead and has the whole log, but has written nothing since it was opened. openraft
-    /// would wait for a flush that never comes.
-    fn is_idle_transferee(&self, request: &TransferLeaderRequest<TypeConfig>) -> bool {
-        let last = self
-            .candidacy
-            .log
-            .bounds()
-            .last
-            .map(|id| log_id(id.term, id.index));
-        *request.to_node_id() == self.replica
-            && self.timers == Timers::None
-            && self.raft.watch_log_progress().get().is_none()
-            && self.raft.metrics().borrow_watched().vote == *request.from_leader()
-            && last.as_ref() >= request.last_log_id()
-    }
-
     async fn handle(&self, kind: Kind) -> Result<Kind, String> {
         let (raft, inbox) = (&self.raft, self.inbox.clone());
         Ok(match kind {
@@ -538,10 +521,6 @@ impl GroupEndpoint {
             }
             Kind::Transfer(request) => {
                 let request = wire::transfer_in(request).map_err(reason)?;
-                if self.is_idle_transferee(&request) {
-                    raft.trigger().elect(false).await.map_err(reason)?;
-                    return Ok(Kind::Transferred(rpc::TransferResponse::default()));
-                }
                 let response = raft.handle_transfer_leader(request).await.map_err(reason)?;
                 let refused = response.err().map(reason).unwrap_or_default();
                 Kind::Transferred(rpc::TransferResponse { refused })

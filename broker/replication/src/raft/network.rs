@@ -22,7 +22,7 @@ use super::transport::Transport;
 use super::types::{AppendResult, DiskId, RaftVote, TypeConfig};
 use super::wire;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use futures_util::stream::{BoxStream, Stream, StreamExt, unfold};
 use logd_proto::rpc::v1 as rpc;
 use logd_proto::rpc::v1::group_message::Kind;
@@ -183,8 +183,20 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let kind = Kind::Transfer(wire::transfer_out(&request));
-        match self.call(kind, option.soft_ttl()).await? {
+        let request = wire::transfer_out(&request);
+        // openraft's transferee waits until it has flushed the leader's last entry. After a restart, only an append tells
+        // it that it has, and an idle partition sends none.
+        let confirm_log = async {
+            if request.to == self.link.to {
+                let append = rpc::AppendRequest {
+                    vote: request.from,
+                    ..rpc::AppendRequest::default()
+                };
+                drop(self.probe(&append, request.last).await);
+            }
+        };
+        let transfer = self.call(Kind::Transfer(request), option.soft_ttl());
+        match join(confirm_log, transfer).await.1? {
             Kind::Transferred(response) if response.refused.is_empty() => Ok(Ok(())),
             Kind::Transferred(response) => {
                 let why = io::Error::other(response.refused);
