@@ -7,7 +7,7 @@ from typing import Any
 from drill.applications import TOPICS, Application
 from drill.deployment import Deployment, Node
 from drill.figures import Copy, Receiver
-from drill.records import PARTITIONS, RECORD_BYTES
+from drill.records import RECORD_BYTES
 from harness.report import until
 
 Partition = tuple[str, int]
@@ -18,8 +18,10 @@ def partitions(cluster: Deployment) -> dict[Partition, Any]:
     return {(state["topic"], state["partition"]): state for state in cluster.query("partition list")["partitions"] if state["topic"] in TOPICS}
 
 
-def log_starts(applications: Sequence[Application]) -> dict[Partition, int]:
-    return {(application.topic, index): application.log_start for application in applications for index in range(PARTITIONS)}
+def first_stored_offset(node: Node, topic_id: str, index: int) -> int:
+    """Below the log start, because a trim frees only whole segments."""
+    directory = node.volume.mountpoint / "data" / "logs" / f"{topic_id.replace('-', '')}-{index}"
+    return min(int(segment.name.partition(".")[0]) for segment in directory.glob("*.log"))
 
 
 def log_ends(applications: Sequence[Application]) -> dict[Partition, int]:
@@ -41,6 +43,7 @@ class CopyMeter:
     def __init__(self, cluster: Deployment, applications: Sequence[Application], returning: dict[Node, dict[Partition, int]] | None = None) -> None:
         self.cluster, self.applications, self.returning = cluster, applications, returning or {}
         self.before = partitions(cluster)
+        self.topic_ids = {topic: cluster.query(f"topic describe {topic}")[0]["id"] for topic in TOPICS}
         self.inbound = {node: 0 if node in self.returning else node.inbound_bytes() for node in cluster.nodes}
         self.start_clock()
 
@@ -62,9 +65,10 @@ class CopyMeter:
         return Copy(self.start, end, receivers)
 
     def receiver(self, node: Node, replicas: set[Partition]) -> Receiver | None:
-        earlier, starts, ends = assigned(self.before, node), log_starts(self.applications), log_ends(self.applications)
-        had = self.returning.get(node, self.ends)
-        backlog = sum(self.ends[partition] - (had if partition in earlier else starts)[partition] for partition in replicas)
+        earlier, ends = assigned(self.before, node), log_ends(self.applications)
+        had = {partition: end for partition, end in self.returning.get(node, self.ends).items() if partition in earlier}
+        had |= {(topic, index): first_stored_offset(node, self.topic_ids[topic], index) for topic, index in replicas - had.keys()}
+        backlog = sum(self.ends[partition] - had[partition] for partition in replicas)
         if not backlog or earlier - replicas:  # the live traffic of a replica that has left is unknown
             return None
         live = sum(ends[partition] - self.ends[partition] for partition in replicas)

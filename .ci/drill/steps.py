@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from drill.applications import Application
-from drill.copies import CopyMeter, Partition, log_ends, log_starts
+from drill.copies import CopyMeter, Partition, log_ends
 from drill.deployment import RACKS, Deployment, Node
 from drill.figures import Copy
 from harness.report import until
@@ -45,7 +45,7 @@ def replace_disk(cluster: Deployment, applications: Sequence[Application], nodes
     node = nodes[1]
     node.stop()
     cluster.attach_empty_volume(node)
-    return bring_back(cluster, applications, [node], log_starts(applications))
+    return bring_back(cluster, applications, [node], {})
 
 
 def grow(cluster: Deployment, applications: Sequence[Application], nodes: Sequence[Node]) -> Copy:
