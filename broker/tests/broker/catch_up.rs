@@ -8,7 +8,7 @@ use logd_proto::rpc::admin::{CopyProgress, ListCopiesRequest};
 async fn copies(at: &Member) -> Vec<CopyProgress> {
     let request = ListCopiesRequest { local: false };
     let response = at.operator().await.list_copies(request).await;
-    response.unwrap().into_inner().copies
+    response.expect("a response").into_inner().copies
 }
 
 #[tokio::test(flavor = "multi_thread")]

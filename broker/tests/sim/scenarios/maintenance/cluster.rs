@@ -48,7 +48,7 @@ impl ScriptedCluster {
             (disk.wal_file_bytes, disk.wal_budget_bytes) = (1 << 20, 16 << 20);
             (disk.tail_budget_bytes, disk.placed_bytes_min) = (TAIL_BUDGET_BYTES, 64 << 10);
         }
-        world.form_cluster().unwrap();
+        world.form_cluster().expect("the step succeeds");
         Self {
             world,
             producers: Vec::new(),
@@ -95,7 +95,7 @@ impl ScriptedCluster {
         self.call(0, |member| async move {
             member.cluster.metadata.propose(command).await
         })
-        .unwrap()
+        .expect("the step succeeds")
     }
 
     /// Creates a topic that the first of `brokers` leads, and returns the numbers of its partitions.
@@ -183,7 +183,7 @@ impl ScriptedCluster {
                 .alter_brokers(None, change, false)
                 .await
         })
-        .unwrap();
+        .expect("the step succeeds");
     }
 
     pub fn alter_topic(&mut self, topic: &'static str, name: &str, value: u64) {
@@ -195,7 +195,7 @@ impl ScriptedCluster {
                 .alter_topic(topic, change, false)
                 .await
         })
-        .unwrap();
+        .expect("the step succeeds");
     }
 
     /// Ends a broker's process, and gives the others time to notice.
@@ -205,7 +205,7 @@ impl ScriptedCluster {
     }
 
     pub fn restart(&mut self, broker: usize) {
-        self.world.restart(broker).unwrap();
+        self.world.restart(broker).expect("the step succeeds");
         self.wait("a start", 30_000, |this| this.broker(broker).is_ready());
     }
 
