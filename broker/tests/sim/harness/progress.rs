@@ -124,7 +124,8 @@ impl WriteMonitor {
     }
 }
 
-/// Checks that learners never take a disk's last space above its reserve. Producers and faults may.
+/// Checks that learners never take a disk's last space above its reserve. Producers and faults may, and a learner
+/// that is in sync receives only what producers write.
 #[derive(Default)]
 pub struct SpaceMonitor {
     /// By broker and process.
@@ -155,9 +156,7 @@ impl SpaceSample {
                 .partition(partition)?
                 .raft()
                 .members();
-            members
-                .learners
-                .contains(&broker.disk_id)
+            (members.learners.contains(&broker.disk_id) && !members.is_in_sync(broker.disk_id))
                 .then(|| (partition, replica.size_bytes()))
         });
         Some(Self {

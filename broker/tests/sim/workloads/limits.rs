@@ -67,7 +67,7 @@ impl Limits {
     }
 }
 
-/// Doubles the small disks that are over half full, because a lack of space rightly stops writes and copies. Returns
+/// Doubles the small disks that are over half full or too full for learners, because a lack of space rightly stops writes and copies. Returns
 /// their number.
 pub fn enlarge_crowded_disks(world: &mut World) -> u64 {
     let mut enlarged = 0;
@@ -77,7 +77,7 @@ pub fn enlarge_crowded_disks(world: &mut World) -> u64 {
         .filter(|broker| broker.disk_bytes < DISK_BYTES)
     {
         let (free, total) = broker.fs.free_space(Path::new(ROOT)).expect("a size");
-        if free < total / 2 {
+        if free < (total / 2).max(2 << 20) {
             broker.resize_disk(total * 2);
             world.trace.log(format_args!(
                 "-- the disk of {} grows to {} bytes",

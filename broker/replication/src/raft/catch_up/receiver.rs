@@ -62,7 +62,7 @@ impl Default for ReceiverLimits {
 impl ReceiverLimits {
     pub fn of(disk: &Disk, tail_budget_bytes: u64, reserve_bytes: u64) -> Self {
         let (for_load, for_space) = (disk.clone(), disk.clone());
-        let window_bytes_max = tail_budget_bytes / 4;
+        let window_bytes_max = (tail_budget_bytes / 4).max(WINDOW_BYTES_MIN);
         Self {
             window_bytes_max,
             load: Arc::new(move || match &for_load {
@@ -73,9 +73,9 @@ impl ReceiverLimits {
             has_space_for_learners: Arc::new(move || {
                 let space = for_space.space();
                 let for_producers = (space.total_bytes / 20).min(reserve_bytes.saturating_mul(8));
-                // Granted bytes are not on the disk yet.
-                space.free_bytes
-                    >= reserve_bytes.saturating_add(for_producers.max(window_bytes_max))
+                // Grants can exceed the window by a quarter, and their bytes may go to both the WAL and a segment.
+                let for_grants = window_bytes_max.saturating_mul(3);
+                space.free_bytes >= reserve_bytes.saturating_add(for_producers.max(for_grants))
             }),
         }
     }
