@@ -187,7 +187,14 @@ impl ReassignmentTask {
             };
             // A drain does not wait for a copy.
             let drain = drain.filter(|_| state.duty(node) == Duty::Draining && !now.changing);
-            match drain.or_else(|| partition_step(&now, &wanted, me, is_ready)) {
+            // A target that a later reassignment has replaced would take its share of the throttle until the end.
+            let obsolete = now
+                .learners
+                .iter()
+                .find(|disk| !wanted.contains(disk) && alive(**disk));
+            let obsolete = obsolete.filter(|_| !failed_over && !now.changing);
+            let first = drain.or(obsolete.copied().map(Step::RemoveLearner));
+            match first.or_else(|| partition_step(&now, &wanted, me, is_ready)) {
                 Some(step @ Step::AddLearner(_))
                     if !now.learners.iter().any(|disk| alive(*disk)) =>
                 {

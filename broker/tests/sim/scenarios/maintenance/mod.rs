@@ -276,3 +276,18 @@ fn a_slow_follower_gives_up_its_consumers_while_it_is_still_in_sync() {
     });
     cluster.check(cluster.is_in_sync(2, &orders), "the ISR has shrunk");
 }
+
+#[test]
+fn a_redirected_move_stops_copying_to_its_first_target() {
+    let mut cluster = ScriptedCluster::start(3);
+    let orders = cluster.create("orders", 1, &[0]);
+    cluster.fill(&orders, 6 * MB);
+    cluster.throttle(MB / 10);
+    for target in [1, 2] {
+        cluster.reassign(&orders, &[0, target]);
+        cluster.wait("the target to be the only learner", 5_000, |c| {
+            let leader = c.broker(0).partition(orders.start).unwrap();
+            leader.raft().members().learners == [c.broker(target).disk_id].into()
+        });
+    }
+}
