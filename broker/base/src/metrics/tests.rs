@@ -30,6 +30,7 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     storage_synced(Duration::from_millis(1), 4096);
     set_placed(4096);
     set_copy_remaining_bytes(1);
+    set_misplaced_partitions("racks", false, 1);
     set_storage_blocked("retention", "error", 1);
     group_rebalanced();
     set_partitions(Partitions::default());
