@@ -66,7 +66,7 @@ impl Throttle {
         self.take(bytes).await;
     }
 
-    /// Waits until a piece may go. Whoever asks first goes first. A cancelled wait returns its time.
+    /// Waits until a piece may go. Pieces go in order of arrival. A cancelled wait returns its time.
     pub async fn take(&self, bytes: u64) {
         let changed = self.0.changed.notified();
         let rate = self.0.bytes_per_second.load(Ordering::Relaxed);

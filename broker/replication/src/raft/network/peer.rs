@@ -53,10 +53,10 @@ impl Peer {
     pub(super) async fn call(
         &self,
         kind: Kind,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Kind, RPCError<TypeConfig>> {
         let message = self.message(kind, false);
-        let answer = self.link.transport.call(message, patience).await;
+        let answer = self.link.transport.call(message, timeout).await;
         answer.map_err(|error| self.failed(error))
     }
 
