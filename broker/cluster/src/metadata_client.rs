@@ -215,20 +215,34 @@ impl MetadataClient {
         command: &Command,
     ) -> Result<(Answer, u64), ProposeError> {
         let mut roles = self.group.role_changes();
-        let tries = async {
-            loop {
-                roles.mark_unchanged();
-                match self.propose_once(command).await {
-                    Err(ProposeError::NotLeader { .. } | ProposeError::LeaseExpired) => {}
-                    answer => return answer,
-                }
-                // There may be an election under way.
-                let _ = tokio::time::timeout(RETRY_BACKOFF, roles.changed()).await;
+        let retry_until = tokio::time::Instant::now() + PROPOSAL_TIMEOUT;
+        while tokio::time::Instant::now() < retry_until {
+            roles.mark_unchanged();
+            match tokio::time::timeout(PROPOSAL_TIMEOUT, self.propose_once(command)).await {
+                Ok(Err(ProposeError::NotLeader { .. } | ProposeError::LeaseExpired)) => {}
+                Ok(answer) => return answer,
+                Err(_) => return Err(ProposeError::Unknown),
             }
-        };
-        tokio::time::timeout(PROPOSAL_TIMEOUT, tries)
-            .await
-            .unwrap_or(Err(ProposeError::NotLeader { leader: None }))
+            // There may be an election under way.
+            let _ = tokio::time::timeout(RETRY_BACKOFF, roles.changed()).await;
+        }
+        Err(ProposeError::NotLeader { leader: None })
+    }
+
+    /// Resolves once the controller of `term` has disconnected, and a later term has a leader. A machine that loses power
+    /// resets no connection, so a call to it would last until its timeout.
+    async fn controller_lost(&self, controller: DiskId, term: u64) {
+        let detector = self.peers.detector();
+        let mut connection = None;
+        loop {
+            let (role, current) = (self.group.role(), detector.connection(controller));
+            connection = connection.or(current);
+            let has_disconnected = current.is_none() || current != connection;
+            if has_disconnected && role.term > term && role.leader.is_some() {
+                return;
+            }
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        }
     }
 
     async fn propose_once(&self, command: &Command) -> Result<(Answer, u64), ProposeError> {
@@ -256,7 +270,12 @@ impl MetadataClient {
         let command = encode(command).map_err(stopped)?;
         let lineage = self.lineage().to_wire();
         let request = ProposeRequest { command, lineage };
-        match client.propose(request, PROPOSAL_TIMEOUT).await {
+        let response = tokio::select! {
+            biased;
+            response = client.propose(request, PROPOSAL_TIMEOUT) => response,
+            () = self.controller_lost(leader, role.term) => return Err(ProposeError::Unknown),
+        };
+        match response {
             Ok(response) if response.failed.is_empty() => {
                 let answer = serde_json::from_slice(&response.answer).map_err(stopped)?;
                 Ok((answer, response.index))
