@@ -17,7 +17,7 @@ use super::policy::election::{
     ElectionTimer, Electorate, PreVoteRound, election_intervened, highest_term,
 };
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join, join_all};
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
@@ -59,6 +59,9 @@ const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(4);
 /// The delay between a peer's report of a leaderless group and the next scan. An election that is
 /// already under way usually ends within it.
 const REPORT_DELAY: Duration = Duration::from_millis(100);
+
+/// How long after this broker's start the leaders that its stored votes name have to announce themselves.
+const STORED_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Responds to a peer's pre-vote with the state of the local replicas.
 pub fn handle_pre_vote(
@@ -164,6 +167,9 @@ pub trait ElectionHost: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<rpc::Outlooks, CallError>>;
 
+    /// Whether a partition's leader has announced that it leads in `term`.
+    fn has_claim(&self, partition: &Partition, term: u64) -> bool;
+
     /// The disks of a partition's target replicas, the preferred leader's first.
     fn preference(&self, partition: &Partition) -> Vec<DiskId>;
 }
@@ -182,6 +188,29 @@ struct LeaderlessReplica {
 
 impl ElectionTask {
     pub async fn run(self) {
+        join(self.check_stored_leaders(), self.hold_elections()).await;
+    }
+
+    /// A leader may have restarted while this broker was down. It says so only once it has opened its replicas, but sends
+    /// heartbeats before. A leader that has not announced itself therefore gets a pre-vote request, whose response decides.
+    async fn check_stored_leaders(&self) {
+        let partitions = self.registry.all().into_iter();
+        let stored: Vec<_> = partitions
+            .map(|p| (Arc::downgrade(&p), p.raft().role()))
+            .collect();
+        tokio::time::sleep(STORED_LEADER_TIMEOUT).await;
+        for (partition, role) in stored {
+            if let Some((partition, leader)) = partition.upgrade().zip(role.leader)
+                && partition.raft().role().term == role.term
+                && !self.host.has_claim(&partition, role.term)
+            {
+                partition.raft().abandoned_by(leader);
+                self.host.leaderless_reported().notify_one();
+            }
+        }
+    }
+
+    async fn hold_elections(&self) {
         let mut peer_states = self.host.peer_states();
         let mut starts: BTreeMap<DiskId, u64> = BTreeMap::new();
         let mut timers: BTreeMap<(Uuid, i32), ElectionTimer> = BTreeMap::new();
@@ -464,6 +493,10 @@ mod tests {
         ) -> BoxFuture<'static, Result<rpc::Outlooks, CallError>> {
             self.0.lock().push((peer, request));
             Box::pin(std::future::ready(Ok(rpc::Outlooks::default())))
+        }
+
+        fn has_claim(&self, _: &Partition, _: u64) -> bool {
+            false
         }
 
         fn preference(&self, _: &Partition) -> Vec<DiskId> {

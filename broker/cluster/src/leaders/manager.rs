@@ -142,6 +142,11 @@ impl ElectionHost for LeadershipManager {
         })
     }
 
+    fn has_claim(&self, partition: &Partition, term: u64) -> bool {
+        let claim = self.leaders.get(&partition.topic_id(), partition.index());
+        claim.is_some_and(|claim| (claim.generation, claim.term) == (partition.generation(), term))
+    }
+
     fn preference(&self, partition: &Partition) -> Vec<DiskId> {
         let view = self.metadata.view();
         let topic = view.topic_by_id(&partition.topic_id());
