@@ -1,7 +1,8 @@
 //! A rate for what is sent to replicas that do not vote yet: filling them can wait, clients cannot.
 //!
-//! Promise: over all groups of a broker, no second carries more than the rate and one piece, plus the pieces that replace
-//! cancelled ones. Voters are never held back: the group waits for them, and one that falls behind could not catch up.
+//! The rate covers all groups of a broker. Senders collect a message's bytes in short grants before they send it, so together they
+//! are never ahead by more than one grant. Voters are never held back: the group waits for them, and one that falls behind could
+//! not catch up.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -9,6 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+const GRANTS_PER_SECOND: u64 = 10;
 
 /// Clones share the rate.
 #[derive(Debug, Clone)]
@@ -58,6 +61,14 @@ impl Throttle {
         }
         *self.0.free_at.lock() = Instant::now();
         self.0.changed.notify_waiters();
+    }
+
+    /// The most that a sender should take at once. At a low rate, a whole message would hold up all others for minutes.
+    pub(super) fn grant_bytes_max(&self) -> u64 {
+        match self.0.bytes_per_second.load(Ordering::Relaxed) {
+            0 => u64::MAX,
+            rate => rate.div_ceil(GRANTS_PER_SECOND),
+        }
     }
 
     /// As [`Throttle::take`], but all callers of this method together get the share of one other caller.

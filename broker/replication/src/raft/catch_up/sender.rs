@@ -62,6 +62,21 @@ pub(in crate::raft) struct ReplicaLink {
     pub ended_for_snapshot: AtomicU64,
 }
 
+impl ReplicaLink {
+    /// Takes grants from the throttle until `bytes` may be sent.
+    async fn collect_grants(&self, bytes: u64) {
+        let allowed = &self.unthrottled_bytes;
+        while let missing @ 1.. = bytes.saturating_sub(allowed.load(Ordering::Relaxed)) {
+            let grant = missing.min(self.throttle.grant_bytes_max());
+            match self.progress.learner_purpose() {
+                LearnerPurpose::Move => self.throttle.take_in_background(grant).await,
+                _ => self.throttle.take(grant).await,
+            }
+            allowed.fetch_add(grant, Ordering::Relaxed);
+        }
+    }
+}
+
 /// Paces one stream of appends, or the files of one snapshot.
 pub(in crate::raft) struct CatchUpSender<'a> {
     link: &'a ReplicaLink,
@@ -116,25 +131,19 @@ impl<'a> CatchUpSender<'a> {
             let members = link.progress.members();
             members.voters.contains(&link.to) || members.is_in_sync(link.to)
         };
-        if is_exempt() {
+        if is_exempt() || self.exempt_growth() >= bytes {
             return Ok(());
         }
-        let allowed = self.exempt_growth();
-        if bytes > allowed {
-            let mut turn = pin!(async {
-                match link.progress.learner_purpose() {
-                    LearnerPurpose::Move => link.throttle.take_in_background(bytes - allowed).await,
-                    _ => link.throttle.take(bytes - allowed).await,
-                }
-            });
-            while timeout(THROTTLE_CHECK_INTERVAL, &mut turn).await.is_err() && !is_exempt() {
-                // The next stream gets this allowance, if a purge ends this one.
-                self.exempt_growth();
-                self.return_credit();
-                self.check_wanted()?;
-            }
-            link.unthrottled_bytes
-                .fetch_add(bytes - allowed, Ordering::Relaxed);
+        // The next stream gets what was collected, if a purge ends this one.
+        let mut collected = pin!(link.collect_grants(bytes));
+        while timeout(THROTTLE_CHECK_INTERVAL, &mut collected)
+            .await
+            .is_err()
+            && !is_exempt()
+            && self.exempt_growth() < bytes
+        {
+            self.return_credit();
+            self.check_wanted()?;
         }
         Ok(())
     }
