@@ -129,6 +129,8 @@ pub struct Net {
     pub cannot_call: [[bool; BROKERS_MAX]; BROKERS_MAX],
     /// The extra time that each broker's appends take. Heartbeats and votes are on time.
     pub append_delay_ms: [u64; BROKERS_MAX],
+    /// The broker whose metadata proposals take a minute to reach the controller.
+    pub delays_proposals_of: Option<usize>,
     pub rewrite: Option<Rewrite>,
     pub calls: BTreeMap<u64, Call>,
     /// When the last append arrives, by sender, receiver, topic and partition.
@@ -146,6 +148,7 @@ impl Net {
             cut: Default::default(),
             cannot_call: Default::default(),
             append_delay_ms: Default::default(),
+            delays_proposals_of: None,
             rewrite: None,
             calls: BTreeMap::new(),
             last_appends: BTreeMap::new(),
@@ -154,18 +157,6 @@ impl Net {
 
     /// The delay on a link that is not cut; `None` if the message is lost.
     pub fn delay(&mut self, is_retransmitted: bool) -> Option<u64> {
-        let is_lost = self.rng.chance(self.quality.lost_per_mille);
-        let longest = if self.rng.chance(50) {
-            self.quality.slow_ms
-        } else {
-            3
-        };
-        let delay = self.rng.range(1..longest + 1) + RETRANSMISSION_MS * u64::from(is_lost);
-        (is_retransmitted || !is_lost).then_some(delay)
-    }
-
-    pub fn request_delay(&mut self, now: u64, call: &Call, message: &Message) -> Option<u64> {
-        let (from, to) = (call.from.broker, call.to.broker);
         if self.cut[from][to] || self.cannot_call[from][to] {
             return None;
         }
@@ -181,6 +172,7 @@ impl Net {
                 *last = (now + delay + self.append_delay_ms[from]).max(*last);
                 Some(*last - now)
             }
+            Message::Unary("propose", _) if self.delays_proposals_of == Some(from) => Some(60_000),
             _ => Some(delay),
         }
     }

@@ -67,6 +67,21 @@ impl World {
                     && assigned.iter().any(|node| live(node).is_none())
                 {
                     due.retain(|node| original.contains(node));
+                    // Whichever target catches up first replaces a lost voter. The others must still complete their copies.
+                    let voters = members
+                        .voters
+                        .iter()
+                        .filter_map(|disk| self.ready_broker(*disk));
+                    if voters.count() >= original.len()
+                        && let Some(leader) = self
+                            .serving_leader(*partition)
+                            .and_then(|b| b.partition(*partition))
+                    {
+                        let members = leader.raft().members();
+                        due.retain(|node| {
+                            live(node).is_some_and(|b| !members.is_caught_up(b.disk_id))
+                        });
+                    }
                 }
                 let broker = due
                     .into_iter()

@@ -213,7 +213,10 @@ impl Scenario {
         })?;
         // Faults and leader changes can hide a copy that would never end by itself.
         if self.world.brokers.len() > 1 && self.operator.send(&mut self.world, REASSIGN) {
-            self.run_for(PROGRESS_INTERVAL_MS)?;
+            self.run_until(|this| {
+                let is_clean = this.operator.clean_up(&mut this.world)?;
+                Ok((!is_clean).then(|| "the reassignment gets no response".into()))
+            })?;
         }
         let (state, is_copying) = (
             self.world.metadata(),
@@ -277,6 +280,8 @@ impl Scenario {
             return Ok(false);
         }
         self.converge()?;
+        self.limits.scale_throttle(&self.world);
+        self.operator.converge_at(self.limits.learner_throttle);
         let (state, broker) = (
             self.operator.state.clone(),
             self.rng.index(self.world.brokers.len()),

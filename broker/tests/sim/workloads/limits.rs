@@ -1,6 +1,7 @@
 //! Draws the limits that last for a whole run. They are scaled to its traffic of up to 100 KB/s per partition.
 
 use super::settings::LEARNER_THROTTLE;
+use crate::harness::TIMEOUT_MS;
 use crate::harness::broker::{Broker, DISK_BYTES, ROOT};
 use crate::harness::rng::Rng;
 use crate::harness::world::World;
@@ -51,6 +52,11 @@ impl Limits {
             broker.disk_options.wal_budget_bytes = 256 << 10;
             broker.resize_disk(rng.range(1 << 20..2 << 20));
         }
+    }
+
+    /// Partitions grow many times over during a slow copy. A second round of copies at the same rate would take hours.
+    pub fn scale_throttle(&mut self, world: &World) {
+        self.learner_throttle *= self.copy_time_ms(world).div_ceil(TIMEOUT_MS).max(1);
     }
 
     /// How long one sender needs to copy every partition to every other broker.

@@ -249,6 +249,11 @@ impl Operator {
         }
     }
 
+    /// Sets the learner throttle that [`Self::clean_up`] restores.
+    pub fn converge_at(&mut self, learner_throttle: u64) {
+        self.converging[0] = (LEARNER_THROTTLE, learner_throttle.to_string());
+    }
+
     /// Undoes, one request at a time, what rightly keeps a cluster from converging. Returns whether nothing is left.
     pub fn clean_up(&mut self, world: &mut World) -> Result<bool, String> {
         self.poll(world)?;

@@ -1,6 +1,7 @@
 //! Restarts, repairs and reassignments on limited links and disks. All times are simulated.
 
 mod cluster;
+mod restarts;
 
 use crate::harness::broker::DISK_BYTES;
 use cluster::ScriptedCluster;
@@ -251,6 +252,33 @@ fn a_copy_ends_although_retention_outruns_its_throttle() {
     cluster.throttle(MB / 4);
     cluster.reassign(&orders, &[0, 1]);
     cluster.wait_in_sync(1, &orders, 60_000);
+}
+
+#[test]
+fn the_throttle_covers_the_first_message_of_a_copy() {
+    let mut cluster = ScriptedCluster::start(2);
+    let orders = cluster.create("orders", 1, &[0]);
+    cluster.fill(&orders, MB / 10);
+    cluster.throttle(10_000);
+    cluster.reassign(&orders, &[0, 1]);
+    cluster.advance(8_000);
+    assert_eq!(cluster.stored_bytes(1, &orders), 0);
+    cluster.wait_in_sync(1, &orders, 8_000);
+}
+
+#[test]
+fn a_small_copy_does_not_wait_for_the_messages_of_large_ones() {
+    let mut cluster = ScriptedCluster::start(2);
+    let history = cluster.create("history", 2, &[0]);
+    let orders = cluster.create("orders", 1, &[0]);
+    cluster.fill(&history, 2 * MB);
+    cluster.throttle(16_000);
+    cluster.reassign(&history, &[0, 1]);
+    cluster.advance(2_000);
+    cluster.produce(&orders, 2_000, 100);
+    cluster.advance(1_000);
+    cluster.reassign(&orders, &[0, 1]);
+    cluster.wait_in_sync(1, &orders, 20_000);
 }
 
 #[test]
