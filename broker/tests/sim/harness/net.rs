@@ -157,6 +157,18 @@ impl Net {
 
     /// The delay on a link that is not cut; `None` if the message is lost.
     pub fn delay(&mut self, is_retransmitted: bool) -> Option<u64> {
+        let is_lost = self.rng.chance(self.quality.lost_per_mille);
+        let longest = if self.rng.chance(50) {
+            self.quality.slow_ms
+        } else {
+            3
+        };
+        let delay = self.rng.range(1..longest + 1) + RETRANSMISSION_MS * u64::from(is_lost);
+        (is_retransmitted || !is_lost).then_some(delay)
+    }
+
+    pub fn request_delay(&mut self, now: u64, call: &Call, message: &Message) -> Option<u64> {
+        let (from, to) = (call.from.broker, call.to.broker);
         if self.cut[from][to] || self.cannot_call[from][to] {
             return None;
         }
