@@ -67,11 +67,11 @@ def compare(source: ClusterClient, target: Target, topic: str) -> None:
     wait_equal(f"the start of {topic}", lambda: target.offsets(topic, EARLIEST), source.offsets(topic, EARLIEST))
     for partition in source.partitions(topic):
         original, copy = batches(source, topic, partition), batches(target, topic, partition)
-        # logd re-encodes the markers that Kafka's cleaner has rewritten. An emptied one has no outcome to keep.
+        # logd re-encodes the markers that Kafka's cleaner has rewritten. It does not serve batches without records.
         rewritten = {each.base for each in original if each.is_marker and len(each.data) != MARKER_BYTES}
-        emptied = {each.base for each in original if each.is_marker and not each.records}
+        emptied = {each.base for each in original if not each.records}
         assert_same(f"{topic}/{partition}", *([each.outcome() if each.base in rewritten else each for each in side
-                                              if not (each.is_marker and each.base in emptied)] for side in (original, copy)))
+                                              if each.base not in emptied] for side in (original, copy)))
     for isolation in ("read_committed", "read_uncommitted"):
         assert_same(f"{topic}, {isolation}", contents(source.read(topic, isolation)), contents(target.read(topic, isolation)))
 

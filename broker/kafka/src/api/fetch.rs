@@ -3,6 +3,7 @@
 //! Not here: what a session's client knows already (`sessions`), and which replica reads (`partition`).
 
 mod cache;
+mod empty_batches;
 mod nearby;
 mod session;
 #[cfg(test)]
@@ -398,7 +399,7 @@ async fn read_one(
             .map_or(ReadFrom::Leader, |_| ReadFrom::AnyReplica),
         committed_only: reader.committed_only,
     };
-    let outcome = match partition.reader().read(request).await {
+    let outcome = match empty_batches::read_records(partition, request).await {
         Ok(outcome) => outcome,
         Err(error) => return read_failed(wanted.partition, &error),
     };

@@ -5,8 +5,11 @@
 //! [`RecordBatches`] keeps the slices private, so that no caller parses one on its own.
 
 use bytes::{Bytes, BytesMut};
-use logd_proto::record_batch::{BatchError, BatchHeader, HEADER_BYTES};
+use logd_proto::record_batch::{BatchError, BatchHeader, HEADER_BYTES, verify_checksum};
 use std::collections::VecDeque;
+
+/// Where a batch's length field ends. It counts the bytes after itself.
+const LENGTH_END: usize = 12;
 
 /// Consecutive record batches. Iterating yields each one whole; a truncated batch is an error.
 #[derive(Debug, Clone, Default)]
@@ -31,6 +34,57 @@ impl RecordBatches {
         Some(self.pop_batch().inspect_err(|_| self.0.clear()))
     }
 
+    /// Removes the batches that have no records, and returns the last of them. Damaged bytes stay, for the reader to detect.
+    pub fn remove_empty(&mut self) -> Option<(BatchHeader, Bytes)> {
+        let (mut kept, mut last) = (Vec::new(), None);
+        while let Some(position) = self.find_bare_header() {
+            kept.extend(self.pop_bytes(position));
+            let batch = self.peek(HEADER_BYTES);
+            match BatchHeader::parse(&batch) {
+                Ok(header)
+                    if header.record_count == 0 && verify_checksum(&batch, &header).is_ok() =>
+                {
+                    self.pop_bytes(HEADER_BYTES);
+                    last = Some((header, batch));
+                }
+                _ => break,
+            }
+        }
+        for slice in kept.into_iter().rev() {
+            self.0.push_front(slice);
+        }
+        last
+    }
+
+    /// The size of all batches.
+    pub fn size(&self) -> usize {
+        self.0.iter().map(Bytes::len).sum()
+    }
+
+    /// The position of the first batch that is only a header. Every fetch calls this, so it reads only the length fields.
+    fn find_bare_header(&self) -> Option<usize> {
+        let (mut position, mut slice_start) = (0, 0);
+        for (index, slice) in self.0.iter().enumerate() {
+            while position < slice_start + slice.len() {
+                let rest = &slice[position - slice_start..];
+                let length = match rest.first_chunk::<LENGTH_END>() {
+                    Some(&[.., a, b, c, d]) => [a, b, c, d],
+                    None => {
+                        let bytes = rest.iter().chain(self.0.range(index + 1..).flatten());
+                        let mut field = bytes.skip(LENGTH_END - 4).copied();
+                        [field.next()?, field.next()?, field.next()?, field.next()?]
+                    }
+                };
+                match LENGTH_END + usize::try_from(i32::from_be_bytes(length)).ok()? {
+                    HEADER_BYTES => return Some(position),
+                    size => position += size,
+                }
+            }
+            slice_start += slice.len();
+        }
+        None
+    }
+
     /// The first `length` bytes, or all if there are fewer. Copies only across a slice boundary.
     fn peek(&self, length: usize) -> Bytes {
         if let Some(first) = self.0.front().filter(|first| first.len() >= length) {
@@ -48,19 +102,27 @@ impl RecordBatches {
 
     fn pop_batch(&mut self) -> Result<(BatchHeader, Vec<Bytes>), BatchError> {
         let header = BatchHeader::parse(&self.peek(HEADER_BYTES))?;
-        let (needed, mut got, mut slices) = (header.size(), 0, Vec::with_capacity(2));
-        while got < needed {
-            let mut slice = self
-                .0
-                .pop_front()
-                .ok_or(BatchError::Truncated { needed, got })?;
-            if slice.len() > needed - got {
-                self.0.push_front(slice.split_off(needed - got));
+        let needed = header.size();
+        let slices = self.pop_bytes(needed);
+        match slices.iter().map(Bytes::len).sum() {
+            got if got < needed => Err(BatchError::Truncated { needed, got }),
+            _ => Ok((header, slices)),
+        }
+    }
+
+    /// Removes the first `length` bytes, or all if there are fewer.
+    fn pop_bytes(&mut self, mut length: usize) -> Vec<Bytes> {
+        let mut slices = Vec::with_capacity(2);
+        while length > 0
+            && let Some(mut slice) = self.0.pop_front()
+        {
+            if slice.len() > length {
+                self.0.push_front(slice.split_off(length));
             }
-            got += slice.len();
+            length -= slice.len();
             slices.push(slice);
         }
-        Ok((header, slices))
+        slices
     }
 }
 
@@ -83,7 +145,7 @@ pub(super) fn one_piece(slices: Vec<Bytes>) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use logd_proto::record_batch::BatchBuilder;
+    use logd_proto::record_batch::{BatchBuilder, emptied};
     use proptest::prelude::*;
 
     fn batch(value_bytes: usize) -> Bytes {
@@ -93,17 +155,59 @@ mod tests {
         batch.build().unwrap()
     }
 
+    fn empty() -> Bytes {
+        emptied(&BatchHeader::parse(&batch(0)).unwrap()).unwrap()
+    }
+
+    fn sliced(batches: &[Bytes], cuts: &[usize]) -> RecordBatches {
+        let mut rest = Bytes::from(batches.concat());
+        let mut slices: Vec<Bytes> = cuts
+            .iter()
+            .map(|n| rest.split_to(rest.len().min(*n)))
+            .collect();
+        slices.push(rest);
+        RecordBatches::from_slices(slices)
+    }
+
+    #[test]
+    fn damage_is_not_taken_for_an_empty_batch() {
+        let mut damaged = empty().to_vec();
+        damaged[30] ^= 1;
+        for bytes in [
+            damaged,
+            vec![0; 100],
+            vec![0xff; 100],
+            empty()[..40].to_vec(),
+        ] {
+            let mut batches = sliced(&[batch(1), bytes.clone().into()], &[]);
+            assert!(batches.remove_empty().is_none());
+            assert_eq!(
+                batches.into_wire_slices().concat(),
+                [batch(1).to_vec(), bytes].concat()
+            );
+        }
+    }
+
     proptest! {
+        #[test]
+        fn empty_batches_are_removed_wherever_the_slices_end(
+            sizes in prop::collection::vec(prop::option::of(0..50_usize), 0..8),
+            cuts in prop::collection::vec(0..80_usize, 0..12),
+        ) {
+            let written: Vec<Bytes> = sizes.iter().map(|size| size.map_or_else(empty, batch)).collect();
+            let mut batches = sliced(&written, &cuts);
+            prop_assert_eq!(batches.remove_empty().is_some(), sizes.contains(&None));
+            let expected: Vec<Bytes> = sizes.into_iter().flatten().map(batch).collect();
+            prop_assert_eq!(batches.into_wire_slices().concat(), expected.concat());
+        }
+
         #[test]
         fn batches_are_whole_wherever_the_slices_end(
             sizes in prop::collection::vec(0..300_usize, 0..6),
             cuts in prop::collection::vec(0..200_usize, 0..12),
         ) {
             let written: Vec<Bytes> = sizes.into_iter().map(batch).collect();
-            let mut rest = Bytes::from(written.concat());
-            let mut slices: Vec<Bytes> = cuts.iter().map(|n| rest.split_to(rest.len().min(*n))).collect();
-            slices.push(rest);
-            let read: Vec<Bytes> = RecordBatches::from_slices(slices).map(|b| b.unwrap().1).collect();
+            let read: Vec<Bytes> = sliced(&written, &cuts).map(|b| b.unwrap().1).collect();
             prop_assert_eq!(read, written);
         }
     }
