@@ -42,6 +42,7 @@ mod kafkas_answers;
 mod key_value_service;
 mod large_records;
 mod leader_transfers;
+mod list_offsets;
 mod log_dirs;
 mod many_groups;
 mod metadata_recovery;

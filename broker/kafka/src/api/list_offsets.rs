@@ -195,11 +195,11 @@ async fn look_up(
     let query = match wanted.timestamp {
         LATEST if committed_only => return at(offsets.last_stable),
         LATEST => return at(offsets.high_watermark),
-        EARLIEST => return at(offsets.log_start),
+        EARLIEST => return Ok(with_epoch(partition, offsets.log_start)),
         EARLIEST_LOCAL => {
             since(EARLIEST_LOCAL_SINCE)?;
             let start = partition.tier().local_start();
-            return Ok(local_offset(partition, start).await);
+            return Ok(with_epoch(partition, start));
         }
         LATEST_TIERED => {
             return since(LATEST_TIERED_SINCE)
@@ -207,7 +207,7 @@ async fn look_up(
         }
         EARLIEST_PENDING_UPLOAD => {
             since(EARLIEST_PENDING_UPLOAD_SINCE)?;
-            return Ok(earliest_pending_upload(partition).await);
+            return Ok(earliest_pending_upload(partition));
         }
         MAX_TIMESTAMP => {
             since(MAX_TIMESTAMP_SINCE)?;
@@ -229,12 +229,12 @@ async fn look_up(
     Ok(found.unwrap_or(NOTHING))
 }
 
-/// An offset with the epoch of its batch; at the log's end, with the current one.
-async fn local_offset(partition: &Partition, offset: i64) -> TimeOffset {
-    let epoch = partition.tier().epoch_at(offset).await;
+/// An offset with the epoch in which it was written. Clients order positions by epoch first, so a later one would hide
+/// their progress. An offset in the bucket gets none, so that the response does not depend on the bucket.
+fn with_epoch(partition: &Partition, offset: i64) -> TimeOffset {
     TimeOffset {
         offset,
-        leader_epoch: epoch.unwrap_or_else(|| partition.leadership().epoch),
+        leader_epoch: partition.tier().epoch_at(offset).unwrap_or(-1),
         ..NOTHING
     }
 }
@@ -251,10 +251,10 @@ fn latest_tiered(partition: &Partition) -> Option<TimeOffset> {
     })
 }
 
-async fn earliest_pending_upload(partition: &Partition) -> TimeOffset {
+fn earliest_pending_upload(partition: &Partition) -> TimeOffset {
     if !partition.config().remote().is_tiered {
         return NOTHING;
     }
     let uploaded = partition.tier().manifest().unwrap_or_default().remote.end;
-    local_offset(partition, uploaded.max(partition.offsets().log_start)).await
+    with_epoch(partition, uploaded.max(partition.offsets().log_start))
 }

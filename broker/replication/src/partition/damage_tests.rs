@@ -43,7 +43,7 @@ async fn lookups_find_a_batch_that_has_left_memory() {
     assert_eq!(reader.end_of_entry(last), Some(1));
     assert_eq!(reader.end_of_entry(last - 1), Some(0), "a lower bound");
     assert_eq!(reader.next_stored_offset(0).await, Some(0));
-    let epoch = partition.tier().epoch_at(0).await;
+    let epoch = partition.tier().epoch_at(0);
     assert_eq!(epoch, Some(partition.leadership().epoch));
 }
 

@@ -32,10 +32,14 @@ impl LocalTier<'_> {
         self.0.log.segments()
     }
 
-    /// The leader epoch of the first local batch at or after an offset.
-    pub async fn epoch_at(&self, offset: i64) -> Option<i32> {
-        let row = load_row(&self.0.log, offset).await?;
-        Some(self.0.epoch_of(row.term))
+    /// The leader epoch in which an offset was written; at the log's end, the current one. `None` below the local log.
+    pub fn epoch_at(&self, offset: i64) -> Option<i32> {
+        if offset >= self.0.log.bounds().end_offset {
+            return Some(self.0.leadership().epoch);
+        }
+        let terms = self.0.log.terms();
+        let start = terms.iter().rfind(|start| start.offset <= offset)?;
+        Some(self.0.epoch_of(start.term))
     }
 
     /// Loads the index pages that [`Self::bytes_from`] needs for an offset, without blocking the runtime.

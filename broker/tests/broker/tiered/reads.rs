@@ -99,7 +99,12 @@ async fn bytes_aborts_times_and_epochs_are_the_same_from_the_bucket() {
         local.len() as i64,
         local.last().unwrap().0.partition_leader_epoch,
     );
-    for (query, offset) in [(-2, 0), (-4, status.local_start), (-5, end - 1), (-6, end)] {
+    for (query, offset, epoch) in [
+        (-2, 0, -1),
+        (-4, status.local_start, epoch),
+        (-5, end - 1, epoch),
+        (-6, end, epoch),
+    ] {
         let found = listed(&mut broker.connect().await, "t", query, 11).await;
         assert_eq!(
             (found.offset, found.leader_epoch),

@@ -89,6 +89,7 @@ impl LogReader {
         mut from: i64,
         offsets: LogOffsets,
     ) -> Result<Option<TimeOffset>, ReadError> {
+        let mut best: Option<TimeOffset> = None;
         loop {
             let log = self.replica.log.clone();
             let scan = CONSUMER_READS.run(move || match query {
@@ -97,13 +98,20 @@ impl LogReader {
             });
             let row = scan.await.map_err(|_| ReadError::Interrupted)??;
             let Some(row) = row.filter(|r| r.base_offset < offsets.high_watermark) else {
-                return Ok(None);
+                return Ok(best);
             };
             let found = self.look_into(row, query, offsets).await?;
+            let is_later =
+                |found: &TimeOffset| best.is_none_or(|best| found.timestamp > best.timestamp);
+            best = found.filter(is_later).or(best);
             // A row tells the latest time of its batch; the record that has it may lie below the log's
             // start, and then a later batch has the answer.
-            if found.is_some() || query == TimeQuery::MaxTimestamp {
-                return Ok(found);
+            let is_final = match query {
+                TimeQuery::At(_) => found.is_some(),
+                TimeQuery::MaxTimestamp => row.base_offset >= offsets.log_start,
+            };
+            if is_final {
+                return Ok(best);
             }
             from = row.end_offset();
         }
