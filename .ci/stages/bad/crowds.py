@@ -1,5 +1,6 @@
 """Crowds of connections, each against a broker of its own: how many there may be, and which of them are cut."""
 
+import pathlib
 import re
 import resource
 import select
@@ -9,7 +10,8 @@ import time
 import urllib.request
 
 from harness import broker as brokers
-from harness.ports import HOST
+from harness.closed import Authority
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, until
 from harness.wire import METADATA, Connection, Closed, array, batch, string
 
@@ -108,17 +110,30 @@ def one_byte_a_second(options):
         broker.discard()
 
 
+def start_with_listeners(broker, tables):
+    config = broker.home / "logd.toml"
+    config.write_text(tables)
+    command = broker.command()
+    at = command.index("--kafka-addr")
+    broker.command = lambda: [*command[:at], *command[at + 2:], "--config", str(config)]
+    broker.start()
+
+
 def strangers_that_never_speak(options):
-    """A connection that sends nothing is closed at the handshake's deadline; one that has sent a request is not."""
-    broker = brokers.make(options, settings={"LOGD_LIMITS__HANDSHAKE_TIMEOUT_MS": "2000"}).start()
+    """A connection that sends nothing is closed at the handshake's deadline, but only if it needs a login or TLS."""
+    broker = brokers.make(options)
+    certificates = Authority(pathlib.Path(options.logd).with_name("logctl"), broker.home / "pki").broker()
+    broker.settings |= {**certificates, "LOGD_LIMITS__HANDSHAKE_TIMEOUT_MS": "2000", "LOGD_AUTH__ACLS": "off"}
+    ports = {("off", "false"): broker.port} | {terms: free_port() for terms in [("optional", "false"), ("off", "true"), ("optional", "true"), ("on", "false")]}
+    start_with_listeners(broker, "".join(
+        f'[[kafka.listeners]]\nname = "port{port}"\naddr = "{HOST}:{port}"\ntls = "{tls}"\nrequired = {required}\nmechanisms = ["SCRAM-SHA-256"]\n'
+        for (tls, required), port in ports.items()))
     try:
-        with Connection(broker.port) as spoken:
-            assert spoken.api_versions()[0] == 0
-            silent = [connect(broker, number) for number in range(50)]
-            for s in silent:
-                assert select.select([s], [], [], 10)[0] and s.recv(1) == b"", "a silent connection stays open"
-                s.close()
-            assert spoken.api_versions()[0] == 0
+        with Connection(ports.pop(("off", "false"))) as plain, Connection(ports.pop(("optional", "false"))) as optional:
+            for silent in [Connection(port) for port in ports.values() for _ in range(50)]:
+                with silent:
+                    assert silent.closes(DEADLINE), "a silent connection stays open"
+            assert plain.api_versions()[0] == optional.api_versions()[0] == 0
         counts(broker, "handshake", 50)
     finally:
         broker.discard()
@@ -127,12 +142,7 @@ def strangers_that_never_speak(options):
 def smaller_frames_on_one_listener(options):
     """A listener's own limit of frames holds there; beyond it nothing is allocated, nor read."""
     broker = brokers.make(options)
-    config = broker.home / "logd.toml"
-    config.write_text(f'[[kafka.listeners]]\nname = "outside"\naddr = "{HOST}:{broker.port}"\nmax_frame_bytes = 2048\n')
-    command = broker.command()
-    at = command.index("--kafka-addr")
-    broker.command = lambda: [*command[:at], *command[at + 2:], "--config", str(config)]
-    broker.start()
+    start_with_listeners(broker, f'[[kafka.listeners]]\nname = "outside"\naddr = "{HOST}:{broker.port}"\nmax_frame_bytes = 2048\n')
     try:
         with Connection(broker.port) as c:
             c.send(struct.pack(">i", 2049))

@@ -13,7 +13,7 @@ pub struct ConnectionTimeouts {
     /// A connection is closed if for this long no request comes, or no byte is read of answers that
     /// wait.
     pub idle: Duration,
-    /// The first request must be here within this.
+    /// The first request must be here within this, if the peer has to begin with a handshake.
     pub handshake: Duration,
     /// In each such span a frame that has begun must end or make progress.
     pub stalled: Duration,
@@ -64,6 +64,7 @@ pub struct Deadlines {
     /// A request, an answer or a write was last done.
     progress: Instant,
     any_request: bool,
+    handshake_required: bool,
     frame: Option<Span>,
 }
 
@@ -74,6 +75,7 @@ impl Deadlines {
             opened: now,
             progress: now,
             any_request: false,
+            handshake_required: true,
             frame: None,
         }
     }
@@ -81,6 +83,15 @@ impl Deadlines {
     /// Sets other time limits from now on.
     pub fn set_timeouts(&mut self, timeouts: ConnectionTimeouts) {
         self.timeouts = timeouts;
+    }
+
+    /// Without a handshake, a peer may be idle before its first request for as long as after it.
+    pub fn set_handshake_required(&mut self, required: bool) {
+        self.handshake_required = required;
+    }
+
+    fn awaits_handshake(&self) -> bool {
+        self.handshake_required && !self.any_request
     }
 
     /// An answer was ready or written.
@@ -132,7 +143,7 @@ impl Deadlines {
         let waits = [
             arriving.map(|span| span.since + p.stalled),
             io_state.unread.then_some(self.progress + p.idle),
-            (!self.any_request).then_some(self.opened + p.handshake),
+            self.awaits_handshake().then_some(self.opened + p.handshake),
             (!io_state.waiting).then_some(self.progress + p.idle),
         ];
         waits.into_iter().flatten().min()
@@ -158,7 +169,7 @@ impl Deadlines {
                 }
             }
         }
-        if !self.any_request && passed(self.opened, p.handshake) {
+        if self.awaits_handshake() && passed(self.opened, p.handshake) {
             return Some(TimeoutKind::Handshake);
         }
         (!io_state.waiting && passed(self.progress, p.idle)).then_some(TimeoutKind::Idle)

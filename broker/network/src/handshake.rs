@@ -54,6 +54,14 @@ pub enum HandshakeError {
 }
 
 impl Handshaker {
+    /// Whether a client must begin with TLS or a login.
+    pub fn is_required(&self) -> bool {
+        let terms = &self.admission.borrow().terms;
+        terms.required
+            || terms.tls == TlsMode::On
+            || terms.client_certificates == ClientCertificates::Required
+    }
+
     pub async fn handshake(
         &self,
         socket: TcpStream,

@@ -126,7 +126,8 @@ impl Authenticator {
         self.admission.terms.required && self.certified.is_none()
     }
 
-    fn awaits_first_login(&self) -> bool {
+    /// Whether the client still has to authenticate.
+    pub fn awaits_first_login(&self) -> bool {
         match &self.state {
             State::Initial => self.requires_sasl(),
             _ => self.session().is_none(),

@@ -511,6 +511,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             waiting: !self.in_flight.is_empty() || self.muted_until.is_some(),
             unread: !self.outbox.is_done(),
         };
+        self.deadlines
+            .set_handshake_required(self.connection.authenticator.awaits_first_login());
         let (now, login) = (Instant::now(), self.connection.authenticator.deadline());
         if login.is_some_and(|at| at <= now) {
             return Err(AuthError::TimedOut.into());

@@ -74,13 +74,17 @@ impl Protocol for KafkaProtocol {
         mut stopping: watch::Receiver<bool>,
     ) {
         let _open = metrics::connection_opened();
-        let timeout = self.connection_limits.borrow().timeouts.handshake;
+        let timeouts = self.connection_limits.borrow().timeouts;
         let admitted = tokio::select! {
-            admitted = self.arrival.admit(&mut socket, peer, &*self.handler, timeout) => admitted,
+            admitted = self.arrival.admit(&mut socket, peer, &*self.handler, timeouts.handshake) => admitted,
             _ = stopping.wait_for(|stop| *stop) => return,
         };
         let Some((peer, _permit)) = admitted else {
             return;
+        };
+        let timeout = match self.handshaker.is_required() {
+            true => timeouts.handshake,
+            false => timeouts.idle,
         };
         let client = tokio::select! {
             client = self.handshaker.handshake(socket, timeout) => client,

@@ -54,7 +54,8 @@ settings! {
     idle_timeout_ms: u64 = 600_000, range 1..=YEAR_MS, alias "connections.max.idle.ms", dynamic,
         dynamic_min 1_000 => (idle_timeout: Duration = millis);
 
-    /// The first request of a connection must arrive within this time.
+    /// A new connection must begin its TLS handshake, login, PROXY header or ZooKeeper session within
+    /// this time, if it needs one.
     handshake_timeout_ms: u64 = 60_000, range 1..=YEAR_MS, dynamic, dynamic_min 1_000
         => (handshake_timeout: Duration = millis);
 
