@@ -33,6 +33,7 @@ mod security_report;
 mod seeds;
 mod services;
 mod start;
+mod startup_topics;
 mod storage_monitor;
 mod storage_tasks;
 mod stored_config;

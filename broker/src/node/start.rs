@@ -103,6 +103,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         let seeds = (member.config.node.seeds.as_slice(), rpc_address.as_str());
         resources::apply_once(file, &member.cluster, &internal, seeds, &mut tasks).await;
     }
+    super::startup_topics::create(&member.config, &member.cluster, &internal, &mut tasks).await;
 
     tasks.spawn(super::catch_up::report_until_in_sync(
         member.cluster.clone(),

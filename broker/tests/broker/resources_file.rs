@@ -1,6 +1,7 @@
-//! `resources.file` is applied once per cluster, also across crashes.
+//! `resources.file` is applied once per cluster, also across crashes; `resources.create_topics` at every start.
 
 use crate::common::members::{Member, place, until, until_seen};
+use crate::common::requests::described;
 use crate::common::{Broker, LOG, PATIENCE};
 use logd_client::{Admin, Client};
 use std::net::SocketAddr;
@@ -183,5 +184,41 @@ fn a_broken_file_stops_the_check_and_the_start() {
             assert_eq!(ended.status.code(), Some(1), "{stderr}");
             assert!(stderr.contains(expected), "{stderr}");
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_create_topics_adds_missing_topics_and_changes_no_others() {
+    let mut broker = Broker::start_with(&[
+        ("LOGD_COMPAT__KAFKA_ENVIRONMENT", "true"),
+        (
+            "KAFKA_CREATE_TOPICS",
+            "wide:1:3,malformed,bad name:1:1, orders:3:1",
+        ),
+    ]);
+    let until_topics = async |broker: &Broker, expected: &[&str]| {
+        let topics = async || {
+            let all = admin(broker.kafka).list_topics().await.expect("topics");
+            all.iter()
+                .map(|t| format!("{}:{}", t.name, t.partitions.len()))
+                .collect::<Vec<_>>()
+        };
+        until_seen("the topics", topics, |found| found == expected).await;
+    };
+    until_topics(&broker, &["orders:3"]).await;
+
+    broker.set("KAFKA_CREATE_TOPICS_SEPARATOR", ";");
+    broker.set(
+        "KAFKA_CREATE_TOPICS",
+        "orders:5:1:compact;prices:1:1:compact,delete",
+    );
+    broker.kill_and_restart();
+    until_topics(&broker, &["orders:3", "prices:1"]).await;
+    for (topic, expected) in [("orders", "delete"), ("prices", "compact,delete")] {
+        let configs = described(&mut broker.connect().await, 2, topic)
+            .await
+            .configs;
+        let policy = configs.iter().find(|c| c.name.as_str() == "cleanup.policy");
+        assert_eq!(policy.unwrap().value.as_deref(), Some(expected));
     }
 }

@@ -26,6 +26,7 @@ pub use super::sections::auth::{Acls, AuthConfig, FirstUsers, SaslMechanism};
 pub use super::sections::kafka::{KafkaConfig, ReplicaSelector};
 pub use super::sections::listener::{AcceptConfig, ListenerConfig, ListenerSecurity};
 pub use super::sections::oauth::{JwksLocation, OAuthConfig};
+pub use super::sections::resources::StartupTopic;
 pub use super::sections::share::{OffsetReset, ShareConfig, ShareSettings};
 pub use super::sections::tls::{ClientCertificates, TlsFiles, TlsMode};
 pub use super::sections::{

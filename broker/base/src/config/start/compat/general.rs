@@ -3,6 +3,7 @@
 use super::properties::{JAAS_FILE, Property};
 use super::translator::Translator;
 use crate::config::sections::limits::RawLimits;
+use crate::config::sections::resources::StartupTopic;
 use crate::config::setting::YEAR_MS;
 use crate::config::start::kafka_names::{self, Meaning, SECTION};
 use crate::config::start::origin::{LoadError, Origin};
@@ -206,6 +207,7 @@ pub(super) fn translate(t: &mut Translator<'_>) {
     }
     data_dir(t);
     replication(t);
+    create_topics(t);
     for property in t.properties.unused() {
         translate_one(t, &property);
     }
@@ -407,4 +409,27 @@ fn replication(t: &mut Translator<'_>) {
             t.imply(key, KAFKA_INTERNAL_FACTOR, &source.origin);
         }
     }
+}
+
+/// `KAFKA_CREATE_TOPICS` of the wurstmeister/kafka image. Other images ignore it, so a malformed entry is only a warning.
+fn create_topics(t: &mut Translator<'_>) {
+    let Some(topics) = t.properties.get("create.topics") else {
+        return;
+    };
+    let separator = t.properties.get("create.topics.separator");
+    let separators = separator.as_ref().map_or(",", |p| p.value.as_str());
+    let entries = topics
+        .value
+        .split(|c| separators.contains(c))
+        .map(str::trim);
+    let (valid, malformed): (Vec<_>, Vec<_>) = entries
+        .filter(|entry| !entry.is_empty())
+        .partition(|entry| StartupTopic::parse(entry).is_some());
+    if !malformed.is_empty() {
+        let (label, format) = (topics.label(), StartupTopic::FORMAT);
+        t.result
+            .warnings
+            .push(format!("ignoring {malformed:?} in {label}: write {format}"));
+    }
+    t.set("resources.create_topics", valid, &topics);
 }

@@ -1,0 +1,75 @@
+//! Creates the missing topics of `resources.create_topics`. Existing topics are never changed.
+
+use crate::cluster::Cluster;
+use crate::config::start::{Config, StartupTopic};
+use crate::internal::{InternalCaller, InternalClients};
+use logd_client_core::{Admin, NewTopic};
+use logd_proto::ErrorCode;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::{error, warn};
+
+/// The name in the audit log.
+const SERVICE: &str = "startup-topics";
+
+/// How long a broker postpones being ready, so that the first clients find the topics.
+const READINESS_DELAY_MAX: Duration = Duration::from_secs(30);
+
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Creates the topics in the background, and waits a limited time for that.
+pub(super) async fn create(
+    config: &Config,
+    cluster: &Arc<Cluster>,
+    clients: &InternalClients,
+    tasks: &mut JoinSet<()>,
+) {
+    let view = cluster.view();
+    let expected_brokers = view.brokers.len().max(config.node.seeds.len());
+    let deadline = Instant::now() + READINESS_DELAY_MAX;
+    let topics = config.resources.create_topics.iter();
+    for topic in topics.filter(|topic| view.topic(&topic.name).is_none()) {
+        let client = clients.client(InternalCaller::super_user(SERVICE));
+        let admin = client.client_id(SERVICE).build().admin();
+        let (name, replicas) = (&topic.name, usize::from(topic.replicas.unsigned_abs()));
+        let (running, finished) = oneshot::channel::<()>();
+        let (topic, mut metadata) = (topic.clone(), cluster.watch());
+        tasks.spawn(async move {
+            let _running = running;
+            let has_brokers = metadata.wait_for(|state| state.brokers.len() >= replicas);
+            if has_brokers.await.is_ok() {
+                Box::pin(create_one(&admin, &topic)).await;
+            }
+        });
+        // Whoever starts the next broker may be waiting for this one to be ready.
+        if replicas > expected_brokers || timeout_at(deadline, finished).await.is_err() {
+            warn!(
+                "resources.create_topics: {name} will be created once {replicas} brokers are running"
+            );
+        }
+    }
+}
+
+async fn create_one(admin: &Admin, topic: &StartupTopic) {
+    let name = &topic.name;
+    let mut request = NewTopic::new(name)
+        .partitions(topic.partitions)
+        .replicas(topic.replicas);
+    if let Some(policy) = &topic.cleanup_policy {
+        request = request.config("cleanup.policy", policy);
+    }
+    while let Err(why) = admin.create_topic(&request).await {
+        match why.kafka_code() {
+            Some(ErrorCode::TopicAlreadyExists) => return,
+            // A registered broker may not be running yet.
+            Some(code) if code != ErrorCode::InvalidReplicationFactor && !code.is_retriable() => {
+                return error!("resources.create_topics: {name} cannot be created: {why}");
+            }
+            _ => warn!("resources.create_topics: {name} is not created yet: {why}"),
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
