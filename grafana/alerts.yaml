@@ -99,6 +99,17 @@ groups:
           description: "`logctl cluster health` and the broker log give the partitions, the cause and the remedy. `logctl debug verify` checks the data directory for corruption."
           runbook: "docs/alerts.md#logdpartitionfailed"
 
+      - alert: LogdPanic
+        # The second part finds a panic before the first scrape.
+        expr: >-
+          increase(logd_panics_total{job="logd"}[15m]) > 0
+          or (logd_panics_total{job="logd"} > 0 unless logd_panics_total{job="logd"} offset 15m)
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has panicked"
+          description: "The broker has hit a bug. Its log says where, and which task was restarted."
+          runbook: "docs/alerts.md#logdpanic"
+
       - alert: LogdWritesBlocked
         expr: logd_storage_tasks_blocked{job="logd",task="writes"} > 0
         for: 1m

@@ -41,6 +41,23 @@ tests:
               runbook: docs/alerts.md#logdunderreplicated
       - { alertname: LogdNodeNotReady, eval_time: 10m }
 
+  - name: a broker panics at its start, and again later
+    interval: 1m
+    input_series:
+      - { series: 'logd_panics_total{job="logd",instance="a"}', values: "1x20 2x20" }
+    alert_rule_test:
+      - alertname: LogdPanic
+        eval_time: 1m
+        exp_alerts: &panic
+          - exp_labels: { job: logd, instance: a, severity: warning }
+            exp_annotations:
+              summary: "a has panicked"
+              description: "The broker has hit a bug. Its log says where, and which task was restarted."
+              runbook: docs/alerts.md#logdpanic
+      - { alertname: LogdPanic, eval_time: 19m }
+      - { alertname: LogdPanic, eval_time: 22m, exp_alerts: *panic }
+      - { alertname: LogdPanic, eval_time: 40m }
+
   - name: storage tasks are blocked
     interval: 1m
     input_series:

@@ -10,7 +10,7 @@ mod admin;
 mod internal;
 mod operator;
 
-pub use logd_base::{access, config, login, metrics, tls};
+pub use logd_base::{access, config, login, metrics, tasks, tls};
 pub use logd_cluster as cluster;
 pub use logd_coordinator as coordinators;
 pub use logd_groups as consumer_groups;

@@ -116,6 +116,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         None => {
             let mut config = cli.settings.resolve()?;
             logging::start(&config)?;
+            logging::report_panics();
             open_files::fit(&mut config, open_files::raise_limit());
             runtime()?.block_on(serve(config))
         }
@@ -163,7 +164,7 @@ async fn recover(config: &Config, accepted: bool) -> anyhow::Result<ExitCode> {
     ))
 }
 
-/// Serves until a signal, or until the disk fails.
+/// Serves until a signal, or until the broker fails.
 async fn serve(config: Config) -> anyhow::Result<ExitCode> {
     for warning in &config.warnings {
         warn!("{warning}");

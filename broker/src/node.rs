@@ -57,6 +57,7 @@ use crate::admin::{Health, Phase};
 use crate::cluster::Cluster;
 use crate::config::start::Config;
 use crate::metrics;
+use crate::tasks::TaskSupervisor;
 use futures_util::future::LocalBoxFuture;
 use logd_network::SocketServer;
 use logd_service::now_ms;
@@ -65,7 +66,6 @@ use services::OptionalServices;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::{error, info};
 
 /// How long a start waits for another process that holds its ports or its disk.
@@ -81,7 +81,7 @@ pub struct Node {
     coordinators: Arc<crate::coordinators::Runtime>,
     cluster: Arc<Cluster>,
     disk: Disk,
-    tasks: JoinSet<()>,
+    tasks: TaskSupervisor,
     /// Tells requests that are parked to end.
     stopping: watch::Sender<bool>,
     /// Tells the other ports to close.
@@ -161,10 +161,14 @@ impl Node {
         self.cluster.node_id()
     }
 
-    /// Resolves when this broker cannot go on and its process must end. Either the disk has failed,
-    /// so that nothing can be acknowledged any more, or the cluster has a feature level that this
-    /// build does not understand. If the metadata was recovered by force without this broker, the
-    /// process restarts itself instead (`restart`).
+    pub fn supervisor(&self) -> &TaskSupervisor {
+        &self.tasks
+    }
+
+    /// Resolves when this broker cannot go on and its process must end: the disk has failed, a
+    /// critical task has panicked, or the cluster has a feature level that this build does not
+    /// understand. If the metadata was recovered by force without this broker, the process restarts
+    /// itself instead (`restart`).
     pub async fn failed(&self) -> String {
         let mut failed = self.failed.clone();
         tokio::select! {
@@ -172,6 +176,7 @@ impl Node {
                 Ok(why) => format!("the disk has failed: {}", why.clone().unwrap_or_default()),
                 Err(_) => std::future::pending().await,
             },
+            task = self.tasks.failed() => format!("the background task {task} panicked"),
             outgrown = self.cluster.metadata.outgrown() => outgrown.to_string(),
             surpassed = self.cluster.metadata.superseded() => restart::exec(surpassed).await,
         }

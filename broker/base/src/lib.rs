@@ -6,5 +6,6 @@ pub mod tls;
 pub mod access;
 pub mod config;
 pub mod metrics;
+pub mod tasks;
 pub mod text;
 pub mod watch;

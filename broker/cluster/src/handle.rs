@@ -34,6 +34,7 @@ use super::replicas::acknowledged::AcknowledgedPositions;
 use super::replicas::reconcile::{ReplicaReconciler, SpecOf};
 use crate::data_dir::DataDir;
 use logd_base::config::live::DynamicConfig;
+use logd_base::tasks::TaskSupervisor;
 use logd_base::watch;
 use logd_replication::partition::Registry;
 use logd_replication::peers::Peers;
@@ -44,7 +45,6 @@ use std::borrow::Borrow;
 use std::ops::Deref;
 use std::sync::Arc;
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
 
 /// The cluster as one broker takes part in it. Each part holds only what it uses, and none refers back to this.
 ///
@@ -310,44 +310,71 @@ impl Cluster {
     }
 
     /// Starts the tasks of a member of the metadata group. The controller's run everywhere, and wait for leadership.
-    pub fn spawn_metadata_tasks(&self, tasks: &mut JoinSet<()>) {
-        tasks.spawn(self.lifecycle.clone().follow_brokers());
-        tasks.spawn(self.lifecycle.clone().poll_for_removal());
-        tasks.spawn(self.controller.clone().maintain_quorum());
-        tasks.spawn(self.acknowledged.clone().report_to_peers());
-        let stale_disk_check = self.acknowledged.stale_disk_check.clone();
-        tasks.spawn(stale_disk_check.clean_up_markers(self.metadata.clone()));
-        tasks.spawn(self.metadata.clone().compact_periodically());
+    pub fn spawn_metadata_tasks(self: &Arc<Self>, tasks: &mut TaskSupervisor) {
+        tasks.spawn("membership", self, |c| c.lifecycle.clone().follow_brokers());
+        tasks.spawn("removal-check", self, |c| {
+            c.lifecycle.clone().poll_for_removal()
+        });
+        tasks.spawn("metadata-quorum", self, |c| {
+            c.controller.clone().maintain_quorum()
+        });
+        tasks.spawn("acknowledgement-reports", self, |c| {
+            c.acknowledged.clone().report_to_peers()
+        });
+        tasks.spawn("marker-cleanup", self, |c| {
+            let stale_disk_check = c.acknowledged.stale_disk_check.clone();
+            stale_disk_check.clean_up_markers(c.metadata.clone())
+        });
+        tasks.spawn("metadata-compaction", self, |c| {
+            c.metadata.clone().compact_periodically()
+        });
     }
 
     /// Starts the tasks that announce, fail over, reassign and balance partitions.
-    pub fn spawn_partition_tasks(&self, claims: Arc<ClaimQueue>, tasks: &mut JoinSet<()>) {
-        let (leadership, registry) = (&self.leadership, &self.registry);
-        tasks.spawn(publish_claims(
-            self.leaders.clone(),
-            self.node_id(),
-            self.peers.clone(),
-        ));
-        tasks.spawn(leadership.clone().claim_leaderships(claims.clone()));
-        tasks.spawn(leadership.clone().fetch_relayed_claims());
-        tasks.spawn(leadership.clone().restore_preferred_leaders());
-        tasks.spawn(monitor_stalled_writes(leadership.clone(), registry.clone()));
-        tasks.spawn(TwoReplicaFailoverTask::new(self.failover.clone(), registry.clone()).run());
-        tasks.spawn(monitor_controller(self.failover.clone()));
-        let reassignments = ReassignmentTask {
-            metadata: self.metadata.clone(),
-            failover: self.failover.clone(),
-            leadership: self.leadership.clone(),
-            detector: self.peers.detector().clone(),
-            registry: self.registry.clone(),
-            claims,
-            copies: self.copies.clone(),
-        };
-        tasks.spawn(reassignments.run());
-        tasks.spawn(self.balancer.clone().sample_write_rates());
-        tasks.spawn(self.decommissioner.clone().run());
-        tasks.spawn(self.repairer.clone().run());
-        tasks.spawn(self.controller.clone().balance_continuously());
+    pub fn spawn_partition_tasks(
+        self: &Arc<Self>,
+        claims: Arc<ClaimQueue>,
+        tasks: &mut TaskSupervisor,
+    ) {
+        tasks.spawn("claim-publisher", self, |c| {
+            publish_claims(c.leaders.clone(), c.node_id(), c.peers.clone())
+        });
+        let queue = claims.clone();
+        tasks.spawn("leader-claims", self, move |c| {
+            c.leadership.clone().claim_leaderships(queue.clone())
+        });
+        tasks.spawn("relayed-claims", self, |c| {
+            c.leadership.clone().fetch_relayed_claims()
+        });
+        tasks.spawn("preferred-leaders", self, |c| {
+            c.leadership.clone().restore_preferred_leaders()
+        });
+        tasks.spawn("stalled-writes", self, |c| {
+            monitor_stalled_writes(c.leadership.clone(), c.registry.clone())
+        });
+        let failover = TwoReplicaFailoverTask::new(self.failover.clone(), self.registry.clone());
+        tasks.spawn_critical("two-replica-failover", failover.run());
+        tasks.spawn("controller-monitor", &self.failover, monitor_controller);
+        tasks.spawn("reassignments", self, move |c| {
+            let reassignments = ReassignmentTask {
+                metadata: c.metadata.clone(),
+                failover: c.failover.clone(),
+                leadership: c.leadership.clone(),
+                detector: c.peers.detector().clone(),
+                registry: c.registry.clone(),
+                claims: claims.clone(),
+                copies: c.copies.clone(),
+            };
+            reassignments.run()
+        });
+        tasks.spawn("write-rates", self, |c| {
+            c.balancer.clone().sample_write_rates()
+        });
+        tasks.spawn("decommissioning", self, |c| c.decommissioner.clone().run());
+        tasks.spawn("placement-repair", self, |c| c.repairer.clone().run());
+        tasks.spawn("balancer", self, |c| {
+            c.controller.clone().balance_continuously()
+        });
     }
 
     /// Starts the tasks that move leadership away while `disk` is slow, full or stalled.
@@ -355,15 +382,18 @@ impl Cluster {
         &self,
         disk: Disk,
         syncs: Arc<SyncLatencies>,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut TaskSupervisor,
     ) {
         let leadership = self.leadership.clone();
-        tasks.spawn(monitor_slow_disk(
-            leadership.clone(),
-            self.registry.clone(),
-            syncs.clone(),
-            disk.clone(),
-        ));
+        tasks.spawn_critical(
+            "slow-disk",
+            monitor_slow_disk(
+                leadership.clone(),
+                self.registry.clone(),
+                syncs.clone(),
+                disk.clone(),
+            ),
+        );
         let on_suspend = move || {
             let leadership = leadership.clone();
             tokio::spawn(async move {
@@ -372,12 +402,10 @@ impl Cluster {
                     .await
             });
         };
-        tasks.spawn(monitor_stalled_disk(
-            self.leadership.clone(),
-            syncs,
-            disk,
-            on_suspend,
-        ));
+        tasks.spawn_critical(
+            "stalled-disk",
+            monitor_stalled_disk(self.leadership.clone(), syncs, disk, on_suspend),
+        );
     }
 
     /// Disconnects from the peers, and closes all Raft groups. End the tasks first.
@@ -390,8 +418,10 @@ impl Cluster {
     }
 
     /// Starts holding elections. Call it after the reconciler's first round, which opens the replicas.
-    pub fn spawn_elections(&self, tasks: &mut JoinSet<()>) {
-        let (host, registry) = (self.leadership.clone(), self.registry.clone());
-        tasks.spawn(ElectionTask { host, registry }.run());
+    pub fn spawn_elections(self: &Arc<Self>, tasks: &mut TaskSupervisor) {
+        tasks.spawn("elections", self, |c| {
+            let (host, registry) = (c.leadership.clone(), c.registry.clone());
+            ElectionTask { host, registry }.run()
+        });
     }
 }

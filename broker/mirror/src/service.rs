@@ -57,7 +57,7 @@ impl OptionalService for MirrorService {
             disk_reads: Arc::new(Semaphore::new(DISK_READS_MAX)),
         });
         self.admin.context.get_or_init(|| Arc::downgrade(&context));
-        start.tasks.spawn(supervisor::run(context));
+        start.tasks.spawn("mirroring", &context, supervisor::run);
         Ok(())
     }
 }

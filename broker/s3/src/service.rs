@@ -10,6 +10,7 @@ use crate::server::{LISTENER, S3Site, SecurityParts};
 use crate::{EndpointSettings, HostNames};
 use logd_base::access::MasterSecret;
 use logd_base::config::start::TlsMode;
+use logd_base::tasks::TaskSupervisor;
 use logd_coordinator::RegistrationError;
 use logd_network::ProtocolQuotas;
 use logd_network::http::{HttpListener, HttpServer};
@@ -21,7 +22,6 @@ use logd_service::{
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 #[derive(Default)]
 pub struct S3Service {
@@ -95,7 +95,7 @@ impl OptionalService for S3Service {
     fn register(
         &mut self,
         broker: &BrokerContext<'_>,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut TaskSupervisor,
     ) -> Result<(), RegistrationError> {
         self.store = Some(Arc::new(ClusterObjectStore::start(broker, tasks)?));
         Ok(())

@@ -6,6 +6,7 @@ use logd_base::access::Principal;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::{Config, ListenerConfig};
 use logd_base::login::PasswordVerifier;
+use logd_base::tasks::TaskSupervisor;
 use logd_base::tls::Certificates;
 use logd_client_core::ClientBuilder;
 use logd_cluster::Cluster;
@@ -21,7 +22,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
 use tonic::service::RoutesBuilder;
 
 /// The broker calls each step once, in this order, whether or not the service is enabled in its configuration.
@@ -43,7 +43,7 @@ pub trait OptionalService: Any + Send + Sync {
     fn register(
         &mut self,
         _broker: &BrokerContext<'_>,
-        _tasks: &mut JoinSet<()>,
+        _tasks: &mut TaskSupervisor,
     ) -> Result<(), RegistrationError> {
         Ok(())
     }
@@ -130,7 +130,7 @@ pub struct StartContext<'a> {
     pub clients: ClientFactory,
     /// Makes a Kafka client with which the named service acts as a super user.
     pub own_client: &'a dyn Fn(&str) -> ClientBuilder,
-    pub tasks: &'a mut JoinSet<()>,
+    pub tasks: &'a mut TaskSupervisor,
 }
 
 impl StartContext<'_> {

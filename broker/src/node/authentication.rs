@@ -4,17 +4,20 @@ use super::StartError;
 use crate::cluster::{AlterAccessError, Cluster};
 use crate::config::start::{Config, FirstUsers};
 use crate::login::{FirstUserList, FirstUsersError, TokenVerifier, Verifiers};
+use crate::tasks::TaskSupervisor;
 use std::sync::Arc;
-use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 /// Each attempt waits several seconds for the controller.
 const PROPOSAL_ATTEMPTS: usize = 3;
 
-pub(super) fn verifiers(config: &Config, tasks: &mut JoinSet<()>) -> Result<Verifiers, StartError> {
+pub(super) fn verifiers(
+    config: &Config,
+    tasks: &mut TaskSupervisor,
+) -> Result<Verifiers, StartError> {
     let tokens = config.oauth.as_ref().map(TokenVerifier::new).transpose()?;
     let tokens = tokens.map(|(verifier, refresher)| {
-        tasks.spawn(refresher.run());
+        tasks.spawn_critical("oauth-keys", refresher.run());
         Arc::new(verifier)
     });
     Ok(Verifiers {

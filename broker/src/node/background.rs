@@ -6,17 +6,17 @@ use super::member::Member;
 use super::record_timestamps::TimestampCollector;
 use crate::cluster::{ClaimQueue, Cluster};
 use crate::consumer_groups::{self, Committed, Coordinator};
+use crate::tasks::TaskSupervisor;
 use crate::transactions::TransactionCoordinator;
 use logd_share::ShareGroups;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tokio::task::JoinSet;
 
 /// The controller's tasks start on every broker, and wait until it is elected.
 pub(super) fn spawn_cluster_tasks(
     member: &Member,
     claims: &Arc<ClaimQueue>,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskSupervisor,
 ) {
     let cluster = &member.cluster;
     cluster.spawn_metadata_tasks(tasks);
@@ -27,34 +27,33 @@ pub(super) fn spawn_cluster_tasks(
 pub(super) fn spawn_group_tasks(
     member: &Member,
     Coordinators { groups, share, .. }: &Coordinators,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskSupervisor,
 ) {
-    let counted = share.clone();
-    tasks.spawn(
-        groups
-            .clone()
-            .keep_counted(move || share_member_counts(counted.clone())),
-    );
-    let shown = member.settings.clone();
-    let (cluster, share_groups) = (member.cluster.clone(), share.clone());
-    tasks.spawn(consumer_groups::keep_lags(
-        groups.clone(),
-        move |limit| {
-            Box::pin(share_positions(
-                cluster.clone(),
-                share_groups.clone(),
-                limit,
-            ))
-        },
-        HighWatermarkCollector::new(member.cluster.clone(), member.registry.clone()),
-        TimestampCollector::new(member.cluster.clone(), member.registry.clone()),
-        move || shown.snapshot().config.limits.group_lag_series,
-    ));
-    tasks.spawn(forget_deleted_topics(
+    let coordinators = (groups.clone(), share.clone());
+    tasks.spawn("group-counts", &coordinators, |(groups, share)| {
+        groups.keep_counted(move || share_member_counts(share.clone()))
+    });
+    let (cluster, registry, settings) = (
         member.cluster.clone(),
-        groups.clone(),
-        share.clone(),
-    ));
+        member.registry.clone(),
+        member.settings.clone(),
+    );
+    tasks.spawn("consumer-lag", &coordinators, move |(groups, share)| {
+        let watermarks = HighWatermarkCollector::new(cluster.clone(), registry.clone());
+        let timestamps = TimestampCollector::new(cluster.clone(), registry.clone());
+        let (cluster, settings) = (cluster.clone(), settings.clone());
+        consumer_groups::keep_lags(
+            groups,
+            move |limit| Box::pin(share_positions(cluster.clone(), share.clone(), limit)),
+            watermarks,
+            timestamps,
+            move || settings.snapshot().config.limits.group_lag_series,
+        )
+    });
+    let cluster = member.cluster.clone();
+    tasks.spawn("offset-cleanup", &coordinators, move |(groups, share)| {
+        forget_deleted_topics(cluster.clone(), groups, share)
+    });
 }
 
 async fn share_member_counts(share: Arc<ShareGroups>) -> Option<Vec<usize>> {
@@ -86,10 +85,18 @@ async fn share_positions(
 
 pub(super) fn spawn_transaction_tasks(
     transactions: &Arc<TransactionCoordinator>,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskSupervisor,
 ) {
-    tasks.spawn(transactions.clone().abort_orphans());
-    tasks.spawn(transactions.clone().report_counts());
+    tasks.spawn(
+        "orphaned-transactions",
+        transactions,
+        TransactionCoordinator::abort_orphans,
+    );
+    tasks.spawn(
+        "transaction-counts",
+        transactions,
+        TransactionCoordinator::report_counts,
+    );
 }
 
 /// Deletes the offsets of deleted topics. Some may stay after a crash. They are not served, because

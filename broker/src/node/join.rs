@@ -14,13 +14,13 @@ use crate::config::start::{Config, TlsMode};
 use crate::partition::{Clock, Registry};
 use crate::peers::{Connector, FailureDetector, PeerServerContext, Peers, TunnelAcceptor};
 use crate::raft::{Exchange, Links, ReceiverLimits, Throttle};
+use crate::tasks::TaskSupervisor;
 use logd_network::authorizer::Authorizer;
 use logd_proto::rpc::admin::Search;
 use logd_storage::Disk;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
 /// How long a start waits for partitions with replicas elsewhere to have leaders. When all brokers
@@ -38,7 +38,7 @@ pub(super) async fn join_cluster(
     rpc: RpcPort,
     disk: Disk,
     syncs: Arc<SyncLatencies>,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskSupervisor,
 ) -> Result<(Member, ConfigPublisher), StartError> {
     let environment = BrokerEnvironment {
         spec: wiring::broker_spec(&config, &disk, &ports.bound),
@@ -57,7 +57,7 @@ pub(super) async fn join_cluster(
         routes,
         stopped(ports.stop.subscribe()),
     );
-    tasks.spawn(async move {
+    tasks.spawn_critical("rpc-listener", async move {
         if let Err(error) = serving.await {
             error!(%error, "the rpc port ended");
         }
@@ -227,7 +227,7 @@ impl JoiningBroker {
 }
 
 /// Starts the cluster's tasks, opens this broker's replicas, and waits a while until they have leaders.
-pub async fn open_partitions(member: &Member, tasks: &mut JoinSet<()>) {
+pub async fn open_partitions(member: &Member, tasks: &mut TaskSupervisor) {
     let (cluster, registry) = (&member.cluster, &member.registry);
     let claims = Arc::new(ClaimQueue::default());
     background::spawn_cluster_tasks(member, &claims, tasks);
@@ -237,7 +237,11 @@ pub async fn open_partitions(member: &Member, tasks: &mut JoinSet<()>) {
     reconciler.round(&cluster.view()).await;
     cluster.spawn_elections(tasks);
     wait_until_serving(registry).await;
-    tasks.spawn(reconciler.run());
+    tasks.spawn(
+        "replica-reconciler",
+        &Arc::new(reconciler),
+        cluster::ReplicaReconciler::run,
+    );
 }
 
 /// Waits for elections, which take milliseconds, so that the first clients find leaders. Groups

@@ -4,13 +4,13 @@ use super::member::Member;
 use crate::cluster::{BrokerLoad, LOAD_SAMPLE_INTERVAL, SyncLatencies};
 use crate::metrics;
 use crate::partition::Registry;
+use crate::tasks::TaskSupervisor;
 use logd_storage::Disk;
 use std::sync::Arc;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-pub(super) fn start(member: &Member, tasks: &mut JoinSet<()>) {
+pub(super) fn start(member: &Member, tasks: &mut TaskSupervisor) {
     let mut sampler = LoadSampler {
         disk: member.disk.clone(),
         registry: member.registry.clone(),
@@ -20,8 +20,12 @@ pub(super) fn start(member: &Member, tasks: &mut JoinSet<()>) {
         replicas: ReplicaScan::of(&member.registry),
     };
     let (samples, receiver) = watch::channel(sampler.sample(Rates::default()));
-    tasks.spawn(member.cluster.load.clone().spread_load(receiver));
-    tasks.spawn(async move {
+    tasks.spawn("load-gossip", &member.cluster.load, move |load| {
+        load.spread_load(receiver.clone())
+    });
+    let state = (Arc::new(tokio::sync::Mutex::new(sampler)), samples);
+    tasks.spawn("load-sampler", &state, |(sampler, samples)| async move {
+        let mut sampler = sampler.lock().await;
         loop {
             tokio::time::sleep(LOAD_SAMPLE_INTERVAL).await;
             let rates = sampler.rates();

@@ -54,6 +54,17 @@ pub enum LogError {
     Audit { path: PathBuf, source: io::Error },
 }
 
+/// Counts and logs every panic of the process, after the usual message and backtrace.
+pub fn report_panics() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print(panic);
+        crate::metrics::panicked();
+        let location = panic.location().map(tracing::field::display);
+        tracing::error!(location, "the broker panicked; please report this bug");
+    }));
+}
+
 /// Starts logging for the whole process.
 ///
 /// # Errors

@@ -9,6 +9,7 @@ use crate::admin::{AdminListener, Guard, Health, read_token};
 use crate::config::start::{Config, TlsMode};
 use crate::operator::OperatorService;
 use crate::peers::{Connector, RpcListener, Security};
+use crate::tasks::TaskSupervisor;
 use crate::tls::{Certificates, Keeper};
 use logd_kafka::server::KafkaListener;
 use logd_network::http::MountPoint;
@@ -17,7 +18,6 @@ use logd_service::{BindContext, Bound, ServiceError, certified_host};
 use logd_storage::Disk;
 use std::net::SocketAddr;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tonic::service::Routes;
 use tracing::warn;
 
@@ -45,7 +45,7 @@ impl Ports {
         config: &Config,
         services: &mut OptionalServices,
         health: &Health,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut TaskSupervisor,
     ) -> Result<(Self, RpcPort), StartError> {
         let (stop, rpc_mode) = (watch::channel(false).0, watch::channel(config.rpc.tls).0);
         let mut reloader = Keeper::default();
@@ -90,10 +90,13 @@ impl Ports {
             .await?;
 
         let (check, mode) = (certificate_check(config, &bound), rpc_mode.subscribe());
-        tasks.spawn(reloader.follow(move |files, current, new| {
-            let mode = *mode.borrow();
-            check.on_reload(files, current, new, mode)
-        }));
+        tasks.spawn_critical(
+            "certificate-reload",
+            reloader.follow(move |files, current, new| {
+                let mode = *mode.borrow();
+                check.on_reload(files, current, new, mode)
+            }),
+        );
         let rpc = RpcPort {
             listener: rpc.secured(security.clone()),
             routes: routes.routes(),
@@ -135,7 +138,7 @@ async fn open_admin(
     certificates: Option<&Certificates>,
     health: &Health,
     stop: &watch::Sender<bool>,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskSupervisor,
 ) -> Result<(SocketAddr, MountPoint), ServiceError> {
     let address = config.admin.addr;
     let token = config.admin.token_file.as_deref().map(|path| {
@@ -156,7 +159,10 @@ async fn open_admin(
         })?;
     let listener = listener.secured(guard, certificates.filter(|_| config.admin.tls).cloned());
     let opened = (listener.address(), listener.mount_point());
-    tasks.spawn(listener.serve(health.clone(), stopped(stop.subscribe())));
+    tasks.spawn_critical(
+        "admin-listener",
+        listener.serve(health.clone(), stopped(stop.subscribe())),
+    );
     Ok(opened)
 }
 

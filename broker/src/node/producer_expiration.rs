@@ -3,10 +3,10 @@
 use super::member::Member;
 use crate::config::live::DynamicConfig;
 use crate::partition::{Partition, PartitionState};
+use crate::tasks::TaskSupervisor;
 use futures_util::{StreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 
@@ -39,19 +39,22 @@ impl CommandSchedule {
     }
 }
 
-pub(super) fn start(member: &Member, tasks: &mut JoinSet<()>) {
-    let registry = member.registry.clone();
-    let settings = member.settings.clone();
-    tasks.spawn(async move {
-        let mut schedule = CommandSchedule::default();
-        loop {
-            let expiration_ms = wait_for_check(&settings).await;
-            let is_due = schedule.begin_round(Instant::now(), expiration_ms);
-            stream::iter(registry.all())
-                .for_each_concurrent(CONCURRENT_CHECKS, |partition| check(partition, is_due))
-                .await;
-        }
-    });
+pub(super) fn start(member: &Member, tasks: &mut TaskSupervisor) {
+    let state = (member.registry.clone(), member.settings.clone());
+    tasks.spawn(
+        "producer-expiration",
+        &state,
+        |(registry, settings)| async move {
+            let mut schedule = CommandSchedule::default();
+            loop {
+                let expiration_ms = wait_for_check(&settings).await;
+                let is_due = schedule.begin_round(Instant::now(), expiration_ms);
+                stream::iter(registry.all())
+                    .for_each_concurrent(CONCURRENT_CHECKS, |partition| check(partition, is_due))
+                    .await;
+            }
+        },
+    );
 }
 
 async fn check(partition: Arc<Partition>, is_due: bool) {

@@ -9,6 +9,7 @@ use crate::config::start::{Acls, Config};
 use crate::config::topic::TopicConfig;
 use crate::internal::{InternalCaller, InternalClients};
 use crate::login::scram_credentials;
+use crate::tasks::TaskSupervisor;
 use anyhow::{Context as _, bail};
 use logd_client_core::Admin;
 use logd_client_core::error::AdminError;
@@ -20,7 +21,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info, warn};
 
@@ -86,7 +87,7 @@ pub(super) async fn apply_once(
     cluster: &Arc<Cluster>,
     clients: &InternalClients,
     (seeds, rpc_address): (&[String], &str),
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskSupervisor,
 ) {
     let view = cluster.view();
     if view.resources_applied {
@@ -108,7 +109,7 @@ pub(super) async fn apply_once(
         .max();
     let replicas = usize::from(replicas.unwrap_or(1).unsigned_abs());
     let completed = cluster.clone();
-    tasks.spawn(async move {
+    tasks.spawn_once("declared-resources", async move {
         tokio::select! {
             biased;
             () = until_applied(&completed) => {}

@@ -2,10 +2,10 @@
 
 use crate::config::start::Config;
 use crate::config::topic::BACKUP;
+use crate::tasks::TaskSupervisor;
 use logd_coordinator::RegistrationError;
 use logd_service::{BindContext, BrokerContext, OptionalService, ServiceError, StartContext};
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 pub(super) struct OptionalServices(Vec<Box<dyn OptionalService>>);
 
@@ -46,7 +46,7 @@ impl OptionalServices {
     pub fn register(
         &mut self,
         broker: &BrokerContext<'_>,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut TaskSupervisor,
     ) -> Result<(), RegistrationError> {
         self.0
             .iter_mut()

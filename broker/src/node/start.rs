@@ -18,13 +18,13 @@ use crate::admin::{Health, Phase};
 use crate::config::start::Config;
 use crate::internal::{InternalCaller, InternalClients};
 use crate::metrics;
+use crate::tasks::TaskSupervisor;
 use logd_kafka::api::Api;
 use logd_kafka::server::InternalListener;
 use logd_network::{ListenerSettings, SharedLimits, SocketServer};
 use logd_service::{BrokerContext, ServiceError, StartContext};
 use std::sync::Arc;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 /// The name in which the broker writes the dead letters of share groups.
 const DEAD_LETTERS: &str = "dead-letters";
@@ -32,7 +32,7 @@ const DEAD_LETTERS: &str = "dead-letters";
 /// `health` shows the progress.
 pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartError> {
     // Files, ports and the disk.
-    let (mut tasks, syncs) = (JoinSet::new(), Arc::default());
+    let (mut tasks, syncs) = (TaskSupervisor::default(), Arc::default());
     let verifiers = authentication::verifiers(&config, &mut tasks)?;
     let declared = resources::load_resources(&config)?;
     let mut services = OptionalServices::new(&config)?;
@@ -72,15 +72,18 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         verifiers.clone(),
     );
     spawn_storage_tasks(&member, &mut tasks);
-    tasks.spawn(updater.resize_request_budget());
+    tasks.spawn_critical("request-budget", updater.resize_request_budget());
 
     // Clients.
     let (api, listeners) = (Api(api), updater.listeners());
     let internal = internal_clients(&member, &api, &limits, &listeners);
     let dead_letters = internal.client(InternalCaller::super_user(DEAD_LETTERS));
     let dead_letters = dead_letters.client_id(DEAD_LETTERS);
-    tasks.spawn(coordinators.dead_letters.clone().run(dead_letters));
-    tasks.spawn(coordinators.share.clone().run());
+    tasks.spawn_critical(
+        "dead-letters",
+        coordinators.dead_letters.clone().run(dead_letters),
+    );
+    tasks.spawn_critical("share-groups", coordinators.share.clone().run());
     let mut server = SocketServer::new(limits);
     logd_kafka::server::serve(&mut server, ports.kafka, &listeners, api)
         .map_err(ServiceError::from)?;
@@ -97,7 +100,10 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         own_client: &|service| internal.client(InternalCaller::super_user(service)),
         tasks: &mut tasks,
     })?;
-    tasks.spawn(updater.follow(member.cluster.clone(), keeper));
+    tasks.spawn_critical(
+        "dynamic-config",
+        updater.follow(member.cluster.clone(), keeper),
+    );
     if let Some(file) = declared {
         let rpc_address = wiring::advertised_rpc(&member.config, &ports.bound);
         let seeds = (member.config.node.seeds.as_slice(), rpc_address.as_str());
@@ -105,10 +111,10 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     }
     super::startup_topics::create(&member.config, &member.cluster, &internal, &mut tasks).await;
 
-    tasks.spawn(super::catch_up::report_until_in_sync(
-        member.cluster.clone(),
-        health.clone(),
-    ));
+    let state = (member.cluster.clone(), health.clone());
+    tasks.spawn("in-sync-probe", &state, |(cluster, health)| {
+        super::catch_up::report_until_in_sync(cluster, health)
+    });
     health.set(Phase::Ready);
     metrics::set_ready(true);
     Ok(Node {

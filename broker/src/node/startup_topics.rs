@@ -3,12 +3,12 @@
 use crate::cluster::Cluster;
 use crate::config::start::{Config, StartupTopic};
 use crate::internal::{InternalCaller, InternalClients};
+use crate::tasks::TaskSupervisor;
 use logd_client_core::{Admin, NewTopic};
 use logd_proto::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{error, warn};
 
@@ -25,7 +25,7 @@ pub(super) async fn create(
     config: &Config,
     cluster: &Arc<Cluster>,
     clients: &InternalClients,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskSupervisor,
 ) {
     let view = cluster.view();
     let expected_brokers = view.brokers.len().max(config.node.seeds.len());
@@ -37,7 +37,7 @@ pub(super) async fn create(
         let (name, replicas) = (&topic.name, usize::from(topic.replicas.unsigned_abs()));
         let (running, finished) = oneshot::channel::<()>();
         let (topic, mut metadata) = (topic.clone(), cluster.watch());
-        tasks.spawn(async move {
+        tasks.spawn_once("startup-topics", async move {
             let _running = running;
             let has_brokers = metadata.wait_for(|state| state.brokers.len() >= replicas);
             if has_brokers.await.is_ok() {

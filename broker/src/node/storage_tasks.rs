@@ -7,13 +7,13 @@ use crate::cluster::{Cluster, FeatureLevel};
 use crate::config::start::StorageConfig;
 use crate::partition::{CompactionSettings, keep_compacted, keep_retention, keep_scrubbed};
 use crate::raft::{off_the_loop, random_id};
+use crate::tasks::TaskSupervisor;
 use logd_storage::Disk;
 use std::sync::Arc;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-pub fn spawn_storage_tasks(member: &Member, tasks: &mut JoinSet<()>) {
+pub fn spawn_storage_tasks(member: &Member, tasks: &mut TaskSupervisor) {
     let Member {
         registry,
         clock,
@@ -21,39 +21,52 @@ pub fn spawn_storage_tasks(member: &Member, tasks: &mut JoinSet<()>) {
         disk,
         ..
     } = member;
-    let every = follow(member, tasks, |storage| storage.retention_check_interval);
-    tasks.spawn(keep_retention(registry.clone(), every, clock.clone()));
+    let every = follow("retention-config", member, tasks, |storage| {
+        storage.retention_check_interval
+    });
+    let state = (registry.clone(), clock.clone());
+    tasks.spawn("retention", &state, move |(registry, clock)| {
+        keep_retention(registry, every.clone(), clock)
+    });
     // Clients choose the keys, so they must not know the seeds.
     let seeds = u128::from_be_bytes(random_id());
-    let compaction = follow(member, tasks, move |storage| CompactionSettings {
-        every: storage.compaction_check_interval,
-        map_bytes: storage.compaction_map_bytes,
-        bytes_per_second: storage.compaction_bytes_per_second,
-        hash_seeds: [seeds as u64, (seeds >> 64) as u64],
+    let compaction = follow("compaction-config", member, tasks, move |storage| {
+        CompactionSettings {
+            every: storage.compaction_check_interval,
+            map_bytes: storage.compaction_map_bytes,
+            bytes_per_second: storage.compaction_bytes_per_second,
+            hash_seeds: [seeds as u64, (seeds >> 64) as u64],
+        }
     });
-    tasks.spawn(keep_compacted(registry.clone(), compaction, clock.clone()));
-    tasks.spawn(storage_monitor::run(
-        cluster.clone(),
-        registry.clone(),
-        disk.clone(),
-    ));
-    let scrub_rate = follow(member, tasks, |storage| storage.scrub_bytes_per_second);
-    tasks.spawn(keep_scrubbed(registry.clone(), scrub_rate));
+    tasks.spawn("compaction", &state, move |(registry, clock)| {
+        keep_compacted(registry, compaction.clone(), clock)
+    });
+    let state = (cluster.clone(), registry.clone(), disk.clone());
+    tasks.spawn("storage-monitor", &state, |(cluster, registry, disk)| {
+        storage_monitor::run(cluster, registry, disk)
+    });
+    let scrub_rate = follow("scrub-config", member, tasks, |storage| {
+        storage.scrub_bytes_per_second
+    });
+    tasks.spawn("scrub", registry, move |registry| {
+        keep_scrubbed(registry, scrub_rate.clone())
+    });
     producer_expiration::start(member, tasks);
     if member.config.storage.write_once {
-        tasks.spawn(write_once(cluster.clone(), disk.clone()));
+        tasks.spawn_once("wal-bypass", write_once(cluster.clone(), disk.clone()));
     }
 }
 
 /// A part of the dynamic configuration, which notifies only of its own changes.
 fn follow<T: PartialEq + Send + Sync + 'static>(
+    name: &'static str,
     member: &Member,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut TaskSupervisor,
     part: impl Fn(&StorageConfig) -> T + Send + 'static,
 ) -> watch::Receiver<T> {
     let mut settings = member.settings.watch();
     let (sender, receiver) = watch::channel(part(&settings.borrow_and_update().config.storage));
-    tasks.spawn(async move {
+    tasks.spawn_critical(name, async move {
         while settings.changed().await.is_ok() {
             set(&sender, part(&settings.borrow().config.storage));
         }

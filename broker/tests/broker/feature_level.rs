@@ -197,9 +197,9 @@ async fn come(
     };
     let cluster =
         cluster::start_cluster(spec, around, &requests, &watch::Sender::default()).await?;
-    let mut tasks = tokio::task::JoinSet::new();
+    let mut tasks = logd::tasks::TaskSupervisor::default();
     cluster.spawn_metadata_tasks(&mut tasks);
-    tasks.detach_all();
+    tokio::spawn(async move { tasks.failed().await });
     Ok(cluster)
 }
 

@@ -27,6 +27,7 @@ const CORE: Layers = &[
             "partition",
             "peers",
             "raft",
+            "tasks",
             "tls",
         ],
     ),
@@ -42,6 +43,7 @@ const CORE: Layers = &[
     ("config", &["access", "watch"]),
     ("access", &[]),
     ("metrics", &[]),
+    ("tasks", &[]),
     ("text", &[]),
     ("watch", &[]),
 ];

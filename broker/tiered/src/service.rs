@@ -6,6 +6,7 @@ use crate::bucket::{BucketUrl, Directory, StoreBucket};
 use crate::context::{LocalObjectLookup, TieredContext};
 use crate::reader::RemoteReader;
 use crate::supervisor;
+use logd_base::tasks::TaskSupervisor;
 use logd_coordinator::RegistrationError;
 use logd_proto::rpc::backup::backup_server::{Backup, BackupServer};
 use logd_replication::raft::Throttle;
@@ -13,7 +14,6 @@ use logd_service::{BindContext, BrokerContext, OptionalService, ServiceError, St
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
 
 const CONCURRENT_BULK_READS: usize = 4;
 
@@ -64,7 +64,7 @@ impl OptionalService for TieredService {
     fn register(
         &mut self,
         broker: &BrokerContext<'_>,
-        _: &mut JoinSet<()>,
+        _: &mut TaskSupervisor,
     ) -> Result<(), RegistrationError> {
         let context = self.bucket.take().map(|(url, bucket)| {
             let prefix = Directory {
@@ -109,10 +109,12 @@ impl OptionalService for TieredService {
         started: &[Box<dyn OptionalService>],
     ) -> Result<(), ServiceError> {
         if let Some(Some(context)) = self.admin.context.get() {
-            start.tasks.spawn(supervisor::run(
-                context.clone(),
-                (self.find_local_objects)(started),
-            ));
+            let local_objects = (self.find_local_objects)(started);
+            start
+                .tasks
+                .spawn("tiered-storage", context, move |context| {
+                    supervisor::run(context, local_objects.clone())
+                });
         }
         Ok(())
     }

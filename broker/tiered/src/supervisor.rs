@@ -27,6 +27,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(15);
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(600);
 
 pub async fn run(context: Arc<TieredContext>, local_objects: Option<LocalObjectLookup>) {
+    // A run that panicked has left the states of its tasks.
+    context.tasks.lock().clear();
     let (mut running, mut handles) = (JoinSet::new(), BTreeMap::<TaskId, AbortHandle>::new());
     loop {
         while running.try_join_next().is_some() {}

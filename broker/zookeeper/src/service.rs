@@ -9,13 +9,13 @@ use crate::server::{
 use crate::tree::{Leader, TreeService, TreeSettings};
 use logd_base::config::live::DynamicConfig;
 use logd_base::metrics::{self, ZooKeeperTree};
+use logd_base::tasks::TaskSupervisor;
 use logd_coordinator::RegistrationError;
 use logd_network::{Handshaker, Listener, ProtocolQuotas};
 use logd_service::{
     BindContext, BoundListener, BrokerContext, OptionalService, ServiceError, StartContext, now_ms,
 };
 use std::sync::Arc;
-use tokio::task::JoinSet;
 
 #[derive(Default)]
 pub struct ZooKeeperService {
@@ -47,7 +47,7 @@ impl OptionalService for ZooKeeperService {
     fn register(
         &mut self,
         broker: &BrokerContext<'_>,
-        _: &mut JoinSet<()>,
+        _: &mut TaskSupervisor,
     ) -> Result<(), RegistrationError> {
         let live = broker.settings.clone();
         let settings = TreeSettings {
@@ -78,7 +78,9 @@ impl OptionalService for ZooKeeperService {
             let (cluster, limits) = (broker.cluster, context.server.limits().clone());
             let router = Arc::new(Router::new(local, cluster.clone(), broker.peers.clone()));
             let seeds = broker.config.node.seeds.len();
-            context.tasks.spawn(router.clone().run(seeds));
+            context
+                .tasks
+                .spawn("zookeeper-router", &router, move |router| router.run(seeds));
             let handshaker = Handshaker {
                 admission: settings.admission,
                 certificates: context.certificates.cloned(),

@@ -11,7 +11,7 @@ use crate::ended::Ended;
 
 /// A broker on ports of its own, in a folder of its own.
 pub struct Broker {
-    runtime: tokio::runtime::Runtime,
+    pub runtime: tokio::runtime::Runtime,
     pub node: Option<Node>,
     pub addr: String,
     _data: tempfile::TempDir,
@@ -78,7 +78,13 @@ impl Broker {
 impl Drop for Broker {
     fn drop(&mut self) {
         if let Some(node) = self.node.take() {
+            let mut restarted = node.supervisor().tasks().to_vec();
+            restarted.retain(|task| task.restarts() > 0);
             self.runtime.block_on(node.stop(Duration::from_secs(5)));
+            assert!(
+                restarted.is_empty() || std::thread::panicking(),
+                "tasks panicked: {restarted:?}"
+            );
         }
     }
 }

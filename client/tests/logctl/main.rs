@@ -42,6 +42,7 @@ mod replication_factor;
 mod sasl;
 mod secure;
 mod share_groups;
+mod supervision;
 mod time_lag;
 mod top;
 mod topics;

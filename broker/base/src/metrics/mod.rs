@@ -119,6 +119,7 @@ struct Handles {
     compaction: CompactionCounters,
     raft_files_received: Counter,
     partition_forced: Counter,
+    panics: Counter,
     sequence_gaps: Counter,
     sequences_late: Counter,
     storage_commit: Histogram,
@@ -222,6 +223,7 @@ impl Handles {
             raft_files_sent: counter(r, &RAFT_FILES_BYTES, &["sent"]),
             compaction: CompactionCounters::new(r),
             raft_files_received: counter(r, &RAFT_FILES_BYTES, &["received"]),
+            panics: counter(r, &PANICS, &[]),
             partition_forced: counter(r, &PARTITION_FORCED_RECOVERIES, &[]),
             sequence_gaps: counter(r, &PARTITION_SEQUENCES_REFUSED, &["gap"]),
             sequences_late: counter(r, &PARTITION_SEQUENCES_REFUSED, &["late"]),
@@ -435,6 +437,10 @@ pub fn set_copy_remaining_bytes(bytes: u64) {
 
 pub fn set_storage_blocked(task: &str, cause: &str, count: usize) {
     gauge(&CORE.recorder, &STORAGE_BLOCKED, &[task, cause]).set(count as f64);
+}
+
+pub fn panicked() {
+    CORE.handles.panics.increment(1);
 }
 
 /// A partition was recovered by force from the replica here.

@@ -334,6 +334,8 @@ declare_metrics! {
     // The process.
     /// 1 if the broker is ready to serve clients
     READY: Gauge = "logd_ready";
+    /// panics in any thread or task of the broker
+    PANICS: Counter = "logd_panics_total";
     /// always 1
     BUILD_INFO: Gauge = "logd_build_info", labels ["version"];
     /// time since the process started

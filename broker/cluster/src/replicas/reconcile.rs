@@ -149,7 +149,7 @@ pub struct ReplicaReconciler {
 impl ReplicaReconciler {
     /// Follows the metadata until its group is gone. Every few seconds it tries again what has
     /// failed.
-    pub async fn run(self) {
+    pub async fn run(self: Arc<Self>) {
         let (mut view, mut settings) = (self.metadata.watch(), self.settings.watch());
         loop {
             let state = view.borrow_and_update().clone();

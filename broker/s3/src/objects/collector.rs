@@ -83,7 +83,7 @@ pub struct Collector {
 }
 
 impl Collector {
-    pub async fn run(self) {
+    pub async fn run(self: Arc<Self>) {
         let mut histories: HashMap<i32, History> = HashMap::new();
         let mut replica_changes = self.local.registry.changes();
         loop {

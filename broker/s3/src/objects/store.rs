@@ -20,6 +20,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use logd_base::metrics::{self, ObjectStoreUsage};
+use logd_base::tasks::TaskSupervisor;
 use logd_coordinator::RegistrationError;
 use logd_replication::partition::Clock;
 use logd_service::{BrokerContext, now_ms};
@@ -27,7 +28,6 @@ use prost::Message;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::task::JoinSet;
 
 pub struct ClusterObjectStore {
     topics: TopicCreator,
@@ -51,7 +51,7 @@ impl ClusterObjectStore {
     /// If they are registered already.
     pub fn start(
         broker: &BrokerContext<'_>,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut TaskSupervisor,
     ) -> Result<Self, RegistrationError> {
         let (settings, disk) = (broker.settings.clone(), broker.disk.clone());
         let has_listener = settings.snapshot().config.s3.listener.is_some();
@@ -100,7 +100,7 @@ impl ClusterObjectStore {
             garbage_bytes: Arc::default(),
         };
         let sampling = sample(&local, stats, collector.garbage_bytes.clone());
-        tasks.spawn(collector.run());
+        tasks.spawn("object-collector", &Arc::new(collector), Collector::run);
         Ok(Self {
             has_listener,
             topics: TopicCreator::new(

@@ -1,14 +1,14 @@
 //! Several broker processes that form a cluster.
 
 use super::requests::ask;
-use super::{PATIENCE, free_port, grpc, log, owned};
+use super::{BrokerProcess, PATIENCE, free_port, grpc, owned};
 use logd_proto::message;
 use logd_proto::messages::*;
 use logd_proto::rpc::admin::admin_client::AdminClient;
 use logd_proto::rpc::admin::{HealthRequest, HealthResponse, TransferLeaderRequest};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tonic::Code;
@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 
 /// One broker of several. Killed when dropped.
 pub struct Member {
-    process: Child,
+    process: BrokerProcess,
     pub kafka: SocketAddr,
     pub admin: SocketAddr,
     pub rpc: SocketAddr,
@@ -441,30 +441,21 @@ impl Member {
     }
 }
 
-impl Drop for Member {
-    fn drop(&mut self) {
-        // It may have ended already, which is what some tests are about.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 fn spawn(
     place: Place,
     seeds: &str,
     rack: &str,
     data: PathBuf,
     environment: &[(String, String)],
-) -> Child {
+) -> BrokerProcess {
     let mut command = command(place, seeds, rack, data);
     let flags = environment
         .iter()
         .filter(|(name, _)| name.starts_with("--"));
     command
         .args(flags.flat_map(|(name, value)| [name, value]))
-        .envs(environment.iter().cloned())
-        .stderr(log(environment));
-    command.spawn().expect("the broker's binary runs")
+        .envs(environment.iter().cloned());
+    BrokerProcess::spawn(command, environment)
 }
 
 fn command([kafka, admin, rpc]: Place, seeds: &str, rack: &str, data: PathBuf) -> Command {

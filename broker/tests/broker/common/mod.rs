@@ -9,6 +9,7 @@ pub mod members;
 pub mod partition;
 pub mod pki;
 mod ports;
+mod process;
 pub mod requests;
 pub mod scale;
 pub mod traffic;
@@ -16,11 +17,11 @@ pub mod transactional;
 pub mod versions;
 
 pub use ports::free_port;
-use std::io::{BufRead, BufReader};
+use process::BrokerProcess;
+pub use process::LOG;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -31,35 +32,6 @@ pub const PATIENCE: Duration = Duration::from_secs(180);
 /// Among the environment of a test's broker: its limit of open files.
 pub const OPEN_FILES: &str = "TEST_OPEN_FILES";
 
-/// Among the environment of a test's broker: the file that its log goes to.
-pub const LOG: &str = "TEST_LOG";
-
-/// Where a broker's log goes.
-fn log(environment: &[(String, String)]) -> Stdio {
-    let named = environment.iter().find(|(name, _)| name == LOG);
-    named.map_or_else(test_output, |(_, path)| {
-        let file = std::fs::File::options()
-            .create(true)
-            .append(true)
-            .open(path);
-        file.expect("a log").into()
-    })
-}
-
-/// A pipe into the calling test's captured output, so that a failure shows the logs of its own brokers and no others.
-fn test_output() -> Stdio {
-    static PROCESSES: AtomicUsize = AtomicUsize::new(0);
-    let process = PROCESSES.fetch_add(1, Ordering::Relaxed);
-    let (reader, writer) = std::io::pipe().expect("a pipe");
-    // The test harness captures `eprintln!` in a test's threads, but not a child's stderr.
-    std::thread::spawn(move || {
-        for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
-            eprintln!("[{process}] {}", String::from_utf8_lossy(&line));
-        }
-    });
-    writer.into()
-}
-
 /// Settings that own their values.
 fn owned<V: AsRef<str>>(environment: &[(&str, V)]) -> Vec<(String, String)> {
     let each = environment.iter();
@@ -68,7 +40,7 @@ fn owned<V: AsRef<str>>(environment: &[(&str, V)]) -> Vec<(String, String)> {
 }
 
 pub struct Broker {
-    process: Child,
+    process: BrokerProcess,
     pub kafka: SocketAddr,
     pub admin: SocketAddr,
     pub data: tempfile::TempDir,
@@ -80,11 +52,12 @@ fn spawn(
     admin: SocketAddr,
     data: &Path,
     environment: &[(String, String)],
-) -> Child {
+) -> BrokerProcess {
     // A test may lower the limit of open files, which only a shell can do for a program to come.
     let limit = environment.iter().find(|(name, _)| name == OPEN_FILES);
     let limit = limit.map_or_else(String::new, |(_, files)| format!("ulimit -n {files} && "));
-    Command::new("sh")
+    let mut command = Command::new("sh");
+    command
         .args(["-c", &format!("{limit}exec \"$0\" \"$@\"")])
         .arg(scale::broker_program())
         .args([
@@ -100,10 +73,8 @@ fn spawn(
         .envs(scale::broker_environment())
         .envs(environment.iter().cloned())
         .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(log(environment))
-        .spawn()
-        .expect("the broker's binary runs")
+        .stdout(Stdio::null());
+    BrokerProcess::spawn(command, environment)
 }
 
 impl Broker {
@@ -214,14 +185,6 @@ impl Broker {
         TcpStream::connect(self.kafka)
             .await
             .expect("the broker accepts")
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // It may have ended already, which is what some tests are about.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

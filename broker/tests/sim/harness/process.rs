@@ -12,13 +12,13 @@ use logd::node::{
     BrokerEnvironment, JoiningBroker, Member, follow_early, open_partitions, spawn_storage_tasks,
 };
 use logd::peers::BrokerService;
+use logd::tasks::TaskSupervisor;
 use logd_proto::rpc::admin::Search;
 use logd_storage::{Captured, Disk, LogKey, StateSource};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
 
 pub enum Inbound {
     Call {
@@ -168,9 +168,14 @@ impl ProcessState {
         catalog: Option<Arc<Catalog>>,
     ) -> anyhow::Result<()> {
         let (member, publisher) = Box::pin(joining.join(&self.discovery)).await?;
-        let (member, mut tasks) = (self.member.get_or_init(|| Arc::new(member)), JoinSet::new());
+        let (member, mut tasks) = (
+            self.member.get_or_init(|| Arc::new(member)),
+            TaskSupervisor::default(),
+        );
         let (following, tls) = (member.clone(), watch::Sender::new(member.config.rpc.tls));
-        tasks.spawn(async move { match follow_early(&following, &publisher, &tls).await {} });
+        tasks.spawn_critical("dynamic-config", async move {
+            match follow_early(&following, &publisher, &tls).await {}
+        });
         open_partitions(member, &mut tasks).await;
         spawn_storage_tasks(member, &mut tasks);
         self.services
