@@ -7,6 +7,7 @@
 //! | [`Decommissioner`], [`PlacementRepairer`] | On the same broker: empty leaving brokers, and repair fragile placements |
 //! | [`ReplicaReconciler`] | Opens, rebuilds and deletes the local replicas |
 //! | [`LeadershipManager`] | Finds, announces and transfers partition leaders |
+//! | [`BrokerQuery`] | Calls the operator's services on other brokers |
 //! | [`TopicAdmin`] and the other admins | Validate requests, and turn them into commands |
 
 mod admin;
@@ -27,6 +28,7 @@ mod metadata_client;
 mod peer_requests;
 mod placement_controller;
 mod producer_ids;
+mod query;
 mod reassignment;
 mod replicas;
 mod start;
@@ -102,6 +104,7 @@ pub use placement_controller::decommission::Decommissioner;
 pub use placement_controller::problems::{PlacementProblem, PlacementProblemKind};
 pub use placement_controller::repair::PlacementRepairer;
 pub use producer_ids::{ProducerIdAllocator, ProducerIdError};
+pub use query::{BrokerQuery, QUERY_RESPONSE_BYTES_MAX, QueryError};
 pub use reassignment::copies::sum_copies;
 pub use reassignment::plan::BlockedPartitions;
 pub use reassignment::slots::MOVING_AT_ONCE;

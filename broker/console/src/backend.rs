@@ -3,7 +3,8 @@
 use crate::history::Totals;
 use futures_util::future::BoxFuture;
 use logd_client_core::{ClientBuilder, Operation, ResourceKind, coordination};
-use logd_proto::rpc::{admin, backup, mirror, s3};
+use logd_proto::rpc::internal::{admin, backup, mirror};
+use logd_proto::rpc::s3;
 use serde::Serialize;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -9,7 +9,8 @@ use axum::extract::FromRequestParts;
 use http::StatusCode;
 use http::request::Parts;
 use logd_client_core::{Client, Operation, ResourceKind, coordination};
-use logd_proto::rpc::{admin, backup, mirror, s3};
+use logd_proto::rpc::internal::{admin, backup, mirror};
+use logd_proto::rpc::s3;
 use std::sync::Arc;
 
 /// Exists only for a request that has passed the checks of `access`, including the CSRF check of a POST.

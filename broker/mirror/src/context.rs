@@ -5,16 +5,17 @@ use crate::link::Link;
 use crate::source::Source;
 use logd_base::config::start::MirrorConfig;
 use logd_cluster::{
-    Answer, Cluster, ClusterState, Command, FeatureLevel, MirrorCommand, MirrorLink, MirrorState,
-    TopicId,
+    Answer, BrokerQuery, Cluster, ClusterState, Command, FeatureLevel, MirrorCommand, MirrorLink,
+    MirrorState, QUERY_RESPONSE_BYTES_MAX, TopicId,
 };
 use logd_proto::Uuid;
-use logd_proto::rpc::mirror::mirror_client::MirrorClient;
+use logd_proto::rpc::internal::mirror::mirror_client::MirrorClient;
 use logd_replication::partition::Registry;
 use logd_storage::Disk;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -110,10 +111,12 @@ impl MirrorContext {
             Err(error) => Err(Status::unavailable(format!("the controller: {error}"))),
         }
     }
-}
 
-pub fn peer_client(channel: Channel) -> MirrorClient<Channel> {
-    MirrorClient::new(channel).max_decoding_message_size(64 << 20)
+    pub fn query(&self, timeout: Duration) -> BrokerQuery<'_, MirrorClient<Channel>> {
+        BrokerQuery::new(&self.cluster, timeout, |channel| {
+            MirrorClient::new(channel).max_decoding_message_size(QUERY_RESPONSE_BYTES_MAX)
+        })
+    }
 }
 
 pub fn find_link<'a>(view: &'a ClusterState, name: &str) -> Result<&'a MirrorLink, Status> {

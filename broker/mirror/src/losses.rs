@@ -4,11 +4,9 @@ use crate::context::MirrorContext;
 use crate::link::Link;
 use logd_cluster::{MirrorCommand, MirrorLoss, MirrorState, TopicId};
 use logd_proto::Uuid;
-use logd_proto::rpc::mirror::Finding;
-use logd_proto::rpc::mirror_completeness::{ObstacleKind, describe_missed};
+use logd_proto::rpc::internal::mirror::{Finding, FindingCause};
+use logd_proto::rpc::mirror_completeness::{COMPACTED, ObstacleKind, describe_missed};
 use tonic::Status;
-
-const COMPACTED: &str = "the source compacted records before they were copied";
 
 /// The losses of one mirror topic, as this broker knows them.
 #[derive(Clone, Copy)]
@@ -129,11 +127,12 @@ pub fn describe_loss(topic: &str, state: &MirrorState, loss: &MirrorLoss) -> Fin
             format!("{COMPACTED}, so the keys must be compared"),
         ),
     };
+    let cause = match loss {
+        MirrorLoss::Compacted { .. } => FindingCause::Compaction,
+        MirrorLoss::Missed { .. } | MirrorLoss::Refused { .. } => FindingCause::Other,
+    };
     kind.finding(format!("topic {topic}"), message)
-}
-
-pub fn is_about_compaction(finding: &Finding) -> bool {
-    finding.message.contains(COMPACTED)
+        .with_cause(cause, topic, None)
 }
 
 #[cfg(test)]

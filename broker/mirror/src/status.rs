@@ -1,14 +1,15 @@
 //! Collects the state of links: each broker reports the partitions that it leads, and the controller its last copies.
 
-use crate::context::{MirrorContext, find_link, peer_client};
+use crate::context::{MirrorContext, find_link};
 use crate::link::Link;
 use crate::losses::{TopicLosses, describe_loss};
-use futures_util::future::join_all;
 use logd_base::metrics::MirrorSample;
-use logd_cluster::{ClusterState, MirrorLink, MirrorLoss, MirrorState, Topic};
-use logd_proto::rpc::mirror::{self as api, LinkStatus, PartitionStatus, TopicState, TopicStatus};
+use logd_cluster::{ClusterState, MirrorLink, MirrorLoss, MirrorState, QueryError, Topic};
+use logd_proto::rpc::internal::mirror::{
+    self as api, LinkStatus, PartitionStatus, TopicState, TopicStatus,
+};
 use logd_replication::partition::{MirrorPhase, Partition};
-use logd_service::{call_peer, live_peers, now_ms};
+use logd_service::now_ms;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -169,25 +170,23 @@ fn local_link_status(
             .filter(|_| report.is_known)
             .map(|at| at.elapsed().as_millis() as i64),
         adds_topics: stored.adds_topics,
+        unreported_brokers: Vec::new(),
     }
 }
 
 /// As [`local_status`], for the whole cluster.
 pub async fn cluster_status(context: &MirrorContext, name: &str) -> api::StatusResponse {
-    let calls = live_peers(&context.cluster)
-        .into_iter()
-        .map(|broker| async move {
-            let request = api::StatusRequest {
-                link: name.to_owned(),
-                local: true,
-            };
-            let call = |channel| async move { peer_client(channel).status(request).await };
-            call_peer(&context.cluster, &broker, PEER_TIMEOUT, call).await
-        });
-    let reports = join_all(calls).await;
+    let request = api::StatusRequest {
+        link: name.to_owned(),
+        local: true,
+    };
+    let reports = context
+        .query(PEER_TIMEOUT)
+        .others(|mut client| async move { client.status(request).await })
+        .await;
     let mut all = local_status(context, name);
     let name_of = |link: &LinkStatus| link.spec.as_ref().map(|spec| spec.name.clone());
-    for report in reports {
+    for (node, report) in reports {
         match report {
             Ok(report) => {
                 all.free_bytes += report.free_bytes;
@@ -202,10 +201,13 @@ pub async fn cluster_status(context: &MirrorContext, name: &str) -> api::StatusR
                     }
                 }
             }
-            Err(error) => all
-                .links
-                .iter_mut()
-                .for_each(|link| link.errors.push(error.clone())),
+            Err(QueryError::Dead) => {}
+            Err(error) => {
+                for link in &mut all.links {
+                    link.errors.push(error.of_broker(node).to_string());
+                    link.unreported_brokers.push(node);
+                }
+            }
         }
     }
     for link in &mut all.links {

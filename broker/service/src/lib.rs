@@ -5,7 +5,6 @@
 mod bound;
 mod lifecycle;
 mod operator;
-mod peers;
 
 pub use bound::{Bound, BoundListener, certified_host};
 pub use lifecycle::{
@@ -13,7 +12,6 @@ pub use lifecycle::{
     find_service,
 };
 pub use operator::{OperatorApi, OperatorAuthorizer, OperatorPermission};
-pub use peers::{call_peer, live_peers};
 
 /// The broker's wall clock, in milliseconds since the Unix epoch.
 pub fn now_ms() -> i64 {

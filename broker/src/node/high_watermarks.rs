@@ -2,18 +2,17 @@
 //!
 //! Remote leaders are queried through the admin service, which brokers may call on each other in a secured cluster.
 
-use crate::cluster::{Cluster, ClusterState};
+use crate::cluster::{BrokerQuery, Cluster, ClusterState};
 use crate::consumer_groups::{HighWatermarkSource, HighWatermarks, Name, Watermarks};
 use crate::partition::Registry;
 use futures_util::future::join_all;
 use logd_proto::Uuid;
-use logd_proto::rpc::admin::{self as api, admin_client::AdminClient};
+use logd_proto::rpc::internal::admin as api;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// By topic id, so that a recreated topic inherits nothing.
 type ByPartitionId = HashMap<(Uuid, i32), Watermarks>;
@@ -52,12 +51,10 @@ impl HighWatermarkCollector {
                 }
             }
         }
-        filters.retain(|node, _| *node != cluster.node_id() && cluster.liveness.is_alive(*node));
+        filters.remove(&cluster.node_id());
         let mut requests = Vec::new();
         for (node, topic) in filters {
-            if let Some(broker) = view.brokers.get(&node) {
-                requests.push(self.partitions_led_by(&broker.rpc, topic));
-            }
+            requests.push(self.partitions_led_by(node, topic));
         }
         let mut led: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
         // If a deposed leader responds too, the highest leader epoch wins.
@@ -74,17 +71,15 @@ impl HighWatermarkCollector {
     }
 
     /// Returns nothing if the broker does not respond in time.
-    async fn partitions_led_by(&self, address: &str, topic: &str) -> Vec<api::LogOffsets> {
-        let call = async {
-            let channel = self.cluster.peers.connector().open(address).await?;
-            let mut client =
-                AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    async fn partitions_led_by(&self, node: i32, topic: &str) -> Vec<api::LogOffsets> {
+        let query = BrokerQuery::admin(&self.cluster, REQUEST_TIMEOUT);
+        let response = query.broker(node, |mut client| async move {
             let request = api::ListLogOffsetsRequest {
                 topic: topic.to_owned(),
             };
             match client.list_log_offsets(request).await {
                 Err(status) if status.code() == tonic::Code::Unimplemented => {}
-                response => return anyhow::Ok(response?.into_inner().partitions),
+                response => return Ok(response?.map(|listed| listed.partitions)),
             }
             // An older release reports no log start, so no record counts as deleted.
             let request = api::ListPartitionsRequest {
@@ -101,13 +96,12 @@ impl HighWatermarkCollector {
                     epoch: p.epoch,
                 })
             });
-            Ok(led.collect())
-        };
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
-        match response.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(tonic::Response::new(led.collect()))
+        });
+        match response.await {
             Ok(partitions) => partitions,
             Err(error) => {
-                tracing::debug!(address, %error, "cannot fetch high watermarks for consumer lag");
+                tracing::debug!(node, %error, "cannot fetch high watermarks for consumer lag");
                 Vec::new()
             }
         }

@@ -3,11 +3,11 @@
 //! Each round sends at most one request to each leader, which limits the time that it spends on it. The request
 //! needs feature level 7; until then the timestamps of partitions with other leaders stay unknown.
 
-use crate::cluster::{Cluster, ClusterState, FeatureLevel};
+use crate::cluster::{BrokerQuery, Cluster, ClusterState, FeatureLevel};
 use crate::consumer_groups::{Name, RecordTimestamps, TimestampSource};
 use crate::partition::{LogPosition, Registry, record_timestamps};
 use futures_util::future::join_all;
-use logd_proto::rpc::admin::{self as api, admin_client::AdminClient};
+use logd_proto::rpc::internal::admin as api;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,17 +36,12 @@ impl TimestampCollector {
         leader: i32,
         positions: &[LogPosition],
     ) -> Vec<(LogPosition, Option<i64>)> {
-        let found = match view.brokers.get(&leader) {
-            _ if leader == self.cluster.node_id() => {
-                record_timestamps(&self.registry, positions).await
-            }
-            Some(broker)
-                if view.features >= FeatureLevel::CONSUMER_PROTOCOL
-                    && self.cluster.liveness.is_alive(leader) =>
-            {
-                self.query_remote(&broker.rpc, positions).await
-            }
-            _ => Vec::new(),
+        let found = if leader == self.cluster.node_id() {
+            record_timestamps(&self.registry, positions).await
+        } else if view.features >= FeatureLevel::CONSUMER_PROTOCOL {
+            self.query_remote(leader, positions).await
+        } else {
+            Vec::new()
         };
         found
             .into_iter()
@@ -57,7 +52,7 @@ impl TimestampCollector {
     /// Returns nothing if the broker does not respond in time.
     async fn query_remote(
         &self,
-        address: &str,
+        node: i32,
         positions: &[LogPosition],
     ) -> Vec<(usize, Option<i64>)> {
         let positions = positions
@@ -70,12 +65,11 @@ impl TimestampCollector {
         let request = api::ListRecordTimestampsRequest {
             positions: positions.collect(),
         };
-        let call = async {
-            let mut client = AdminClient::new(self.cluster.peers.connector().open(address).await?);
-            anyhow::Ok(client.list_record_timestamps(request).await?.into_inner())
-        };
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
-        match response.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        let query = BrokerQuery::admin(&self.cluster, REQUEST_TIMEOUT);
+        let response = query.broker(node, |mut client| async move {
+            client.list_record_timestamps(request).await
+        });
+        match response.await {
             Ok(response) => {
                 let timestamps = response.timestamps.into_iter();
                 timestamps
@@ -83,7 +77,7 @@ impl TimestampCollector {
                     .collect()
             }
             Err(error) => {
-                tracing::debug!(address, %error, "cannot fetch record timestamps for consumer lag");
+                tracing::debug!(node, %error, "cannot fetch record timestamps for consumer lag");
                 Vec::new()
             }
         }

@@ -84,6 +84,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         coordinators.dead_letters.clone().run(dead_letters),
     );
     tasks.spawn_critical("share-groups", coordinators.share.clone().run());
+    ports.operator.set_serving_clients();
     let mut server = SocketServer::new(limits);
     logd_kafka::server::serve(&mut server, ports.kafka, &listeners, api)
         .map_err(ServiceError::from)?;

@@ -2,7 +2,7 @@
 
 use super::{Ready, planned, status};
 use crate::cluster::{BrokerUsage, LoadRebalance};
-use logd_proto::rpc::admin as api;
+use logd_proto::rpc::internal::admin as api;
 use tonic::Status;
 
 impl Ready {
@@ -35,19 +35,23 @@ impl Ready {
             });
         }
         let unavailable = || Status::unavailable("no controller reports the balancer's status");
-        let view = self.cluster.view();
         let controller = self
             .cluster
             .metadata
             .controller_id()
             .filter(|_| !request.forwarded);
-        let controller = controller.and_then(|node| view.brokers.get(&node));
-        let rpc = &controller.ok_or_else(unavailable)?.rpc;
-        let forwarded = self.ask(rpc, |mut client| async move {
+        let controller = controller.ok_or_else(unavailable)?;
+        let forwarded = self.query().broker(controller, |mut client| async move {
             let request = api::DescribeBalancerRequest { forwarded: true };
             client.describe_balancer(request).await
         });
-        forwarded.await.ok_or_else(unavailable)
+        forwarded.await.map_err(|error| {
+            Status::unavailable(format!(
+                "{}: {}",
+                unavailable().message(),
+                error.of_broker(controller)
+            ))
+        })
     }
 }
 

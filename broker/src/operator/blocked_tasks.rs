@@ -1,9 +1,9 @@
 //! Storage tasks that cannot proceed, on this broker or on all live ones.
 
 use super::Ready;
+use crate::cluster::QueryError;
 use crate::partition::list_blocked_tasks;
-use futures_util::future::join_all;
-use logd_proto::rpc::admin as api;
+use logd_proto::rpc::internal::admin as api;
 
 const TASKS_PER_BROKER_MAX: usize = 1_000;
 
@@ -12,7 +12,7 @@ impl Ready {
         &self,
         request: api::ListBlockedTasksRequest,
     ) -> api::ListBlockedTasksResponse {
-        let (view, node_id) = (self.cluster.view(), self.cluster.node_id());
+        let node_id = self.cluster.node_id();
         let mut listed = api::ListBlockedTasksResponse::default();
         let local = list_blocked_tasks(
             &self.registry,
@@ -29,19 +29,18 @@ impl Ready {
                 detail: blocked.blockage.detail,
             });
         }
-        let is_asked =
-            |node| !request.local && node != node_id && self.cluster.liveness.is_alive(node);
-        let others: Vec<_> = view.brokers.values().filter(|b| is_asked(b.id)).collect();
-        let responses = others.iter().map(|broker| {
-            self.ask(&broker.rpc, |mut client| async move {
-                let request = api::ListBlockedTasksRequest { local: true };
-                client.list_blocked_tasks(request).await
-            })
-        });
-        for (response, broker) in join_all(responses).await.into_iter().zip(&others) {
+        if request.local {
+            return listed;
+        }
+        let request = api::ListBlockedTasksRequest { local: true };
+        let responses = self
+            .query()
+            .others(move |mut client| async move { client.list_blocked_tasks(request).await });
+        for (node, response) in responses.await {
             match response {
-                Some(response) => listed.tasks.extend(response.tasks),
-                None => listed.unreported_brokers.push(broker.id),
+                Ok(response) => listed.tasks.extend(response.tasks),
+                Err(QueryError::Dead) => {}
+                Err(_) => listed.unreported_brokers.push(node),
             }
         }
         listed

@@ -2,17 +2,10 @@
 //! wrong.
 
 use super::Ready;
-use crate::cluster::{BrokerInfo, ClusterState, Duty, MemberState, QuorumState};
+use crate::cluster::{BrokerInfo, ClusterState, Duty, MemberState, QueryError, QuorumState};
 use futures_util::future::join_all;
-use logd_proto::rpc::admin::admin_client::AdminClient;
-use logd_proto::rpc::admin::{self as api};
-use std::future::Future;
-use std::time::Duration;
-use tonic::transport::Channel;
-use tonic::{Response, Status};
-
-/// How long a broker may take to answer another for an operator.
-const PATIENCE: Duration = Duration::from_secs(2);
+use logd_proto::rpc::internal::admin::{self as api};
+use std::sync::atomic::Ordering;
 
 /// How many failed replicas one broker names: enough to see that a whole disk is damaged.
 const FAILED_MAX: usize = 100;
@@ -35,24 +28,6 @@ fn duty(view: &ClusterState, node: i32) -> String {
 }
 
 impl Ready {
-    /// Asks another broker's admin service, within a deadline, and by TLS where brokers speak it.
-    pub(super) async fn ask<T, F>(
-        &self,
-        rpc: &str,
-        call: impl FnOnce(AdminClient<Channel>) -> F,
-    ) -> Option<T>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        let asked = async {
-            let channel = self.cluster.peers.connector().open(rpc).await.ok()?;
-            let client = AdminClient::new(channel).max_decoding_message_size(64 << 20);
-            let answer = call(client).await.ok()?;
-            Some(answer.into_inner())
-        };
-        tokio::time::timeout(PATIENCE, asked).await.ok().flatten()
-    }
-
     pub(super) fn describe_broker(&self) -> api::DescribeBrokerResponse {
         api::DescribeBrokerResponse {
             node_id: self.cluster.node_id(),
@@ -61,6 +36,7 @@ impl Ready {
             failed: self.failed_here(),
             cluster_id: self.cluster.cluster_id().to_owned(),
             vitals: Some((self.vitals.0)()),
+            starting: !self.serves_clients.load(Ordering::Relaxed),
         }
     }
 
@@ -75,7 +51,7 @@ impl Ready {
         broker: &BrokerInfo,
     ) -> Option<(api::DescribeBrokerResponse, Option<i64>)> {
         let before = self.clock_ms();
-        let said = self.ask_broker(broker).await?;
+        let said = self.query_broker(broker.id).await.ok()?;
         let after = self.clock_ms();
         let clock = said.vitals.as_ref().map(|vitals| vitals.clock_ms);
         let ahead = match broker.id == self.cluster.node_id() {
@@ -92,31 +68,39 @@ impl Ready {
             .all()
             .into_iter()
             .filter(|p| p.writer().is_stalled());
-        let stalled =
-            stalled.map(|p| (p.topic_id(), p.index(), api::FailedReplica::STALLED.into()));
-        let failed = self.registry.in_trouble().into_iter().chain(stalled);
-        let named = failed.filter_map(|(topic, partition, why)| {
-            Some(api::FailedReplica {
-                topic: view.topic_by_id(&topic)?.name.clone(),
-                partition,
-                node_id,
-                why,
-            })
+        let stalled = stalled.map(|p| {
+            (
+                p.topic_id(),
+                p.index(),
+                api::FailedReplica::STALLED.into(),
+                true,
+            )
         });
+        let failed = self.registry.in_trouble().into_iter();
+        let failed = failed.map(|(topic, partition, why)| (topic, partition, why, false));
+        let named = failed
+            .chain(stalled)
+            .filter_map(|(topic, partition, why, is_stalled)| {
+                Some(api::FailedReplica {
+                    topic: view.topic_by_id(&topic)?.name.clone(),
+                    partition,
+                    node_id,
+                    why,
+                    stalled: Some(is_stalled),
+                })
+            });
         named.take(FAILED_MAX).collect()
     }
 
-    async fn ask_broker(&self, broker: &BrokerInfo) -> Option<api::DescribeBrokerResponse> {
-        if broker.id == self.cluster.node_id() {
-            return Some(self.describe_broker());
+    async fn query_broker(&self, node: i32) -> Result<api::DescribeBrokerResponse, QueryError> {
+        if node == self.cluster.node_id() {
+            return Ok(self.describe_broker());
         }
-        if !self.cluster.liveness.is_alive(broker.id) {
-            return None;
-        }
-        self.ask(&broker.rpc, |mut client| async move {
-            client.describe_broker(api::DescribeBrokerRequest {}).await
-        })
-        .await
+        self.query()
+            .broker(node, |mut client| async move {
+                client.describe_broker(api::DescribeBrokerRequest {}).await
+            })
+            .await
     }
 
     pub(super) async fn describe_cluster(&self) -> api::DescribeClusterResponse {
@@ -194,13 +178,23 @@ impl Ready {
 
     pub(super) async fn health(&self) -> api::HealthResponse {
         let view = self.cluster.view();
-        let asked = view.brokers.values().map(|b| self.ask_broker(b));
-        let said = join_all(asked).await.into_iter().flatten();
-        let failed: Vec<_> = said.flat_map(|s| s.failed).collect();
-        let dead = view.brokers.keys().copied();
-        let dead_brokers: Vec<i32> = dead
-            .filter(|n| !self.cluster.liveness.is_alive(*n))
-            .collect();
+        let responses = join_all(view.brokers.keys().map(|node| self.query_broker(*node))).await;
+        let (mut failed, mut dead_brokers, mut unreported_brokers) =
+            (Vec::new(), Vec::new(), Vec::new());
+        for (&node_id, response) in view.brokers.keys().zip(responses) {
+            match response {
+                _ if !self.cluster.liveness.is_alive(node_id) => dead_brokers.push(node_id),
+                Err(QueryError::Dead) => dead_brokers.push(node_id),
+                Err(error) => unreported_brokers.push(error.of_broker(node_id)),
+                Ok(broker) => {
+                    failed.extend(broker.failed);
+                    if broker.starting {
+                        let reason = "it is still starting".to_owned();
+                        unreported_brokers.push(api::UnreportedBroker { node_id, reason });
+                    }
+                }
+            }
+        }
         let slow = view.brokers.keys().copied();
         let slow_disks: Vec<i32> = slow
             .filter(|n| {
@@ -232,7 +226,8 @@ impl Ready {
         let whole = under_replicated.is_empty() && leaderless.is_empty() && failed.is_empty();
         let well = whole && dead_brokers.is_empty() && slow_disks.is_empty();
         api::HealthResponse {
-            healthy: well && metadata,
+            healthy: well && metadata && unreported_brokers.is_empty(),
+            unreported_brokers,
             under_replicated,
             leaderless,
             dead_brokers,

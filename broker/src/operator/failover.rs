@@ -1,9 +1,8 @@
 //! Partitions with two replicas that run on a single copy, or are offline because neither replica may continue.
 
 use super::Ready;
-use crate::cluster::FailoverStatus;
-use futures_util::future::join_all;
-use logd_proto::rpc::admin::{self as api};
+use crate::cluster::{FailoverStatus, QueryError};
+use logd_proto::rpc::internal::admin::{self as api};
 
 impl Ready {
     pub(super) async fn list_failovers(
@@ -28,20 +27,28 @@ impl Ready {
                 offline_reason,
             });
         }
-        let is_asked =
-            |node| !request.local && node != node_id && self.cluster.liveness.is_alive(node);
-        let others = view.brokers.values().filter(|broker| is_asked(broker.id));
-        let responses = others.map(|broker| {
-            let (topic, local) = (request.topic.clone(), true);
-            self.ask(&broker.rpc, move |mut client| async move {
-                let request = api::ListFailoversRequest { topic, local };
-                client.list_failovers(request).await
-            })
-        });
-        for response in join_all(responses).await.into_iter().flatten() {
-            replicas.extend(response.replicas);
+        let mut unreported_brokers = Vec::new();
+        if !request.local {
+            let request = api::ListFailoversRequest {
+                local: true,
+                ..request
+            };
+            let responses = self
+                .query()
+                .others(|mut client| async move { client.list_failovers(request).await });
+            for (node, response) in responses.await {
+                match response {
+                    Ok(response) => replicas.extend(response.replicas),
+                    // A build without this call does not fail over.
+                    Err(QueryError::Dead | QueryError::Unsupported) => {}
+                    Err(error) => unreported_brokers.push(error.of_broker(node)),
+                }
+            }
         }
         replicas.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        api::ListFailoversResponse { replicas }
+        api::ListFailoversResponse {
+            replicas,
+            unreported_brokers,
+        }
     }
 }

@@ -19,18 +19,22 @@ mod status;
 
 pub use security::SecurityReporter;
 
-use crate::cluster::{Cluster, ClusterState, Duty, Move, Topic, TopicId};
+use crate::cluster::{BrokerQuery, Cluster, ClusterState, Duty, Move, Topic, TopicId};
 use crate::partition::Registry;
-use logd_proto::rpc::admin::admin_server::Admin;
-use logd_proto::rpc::admin::{self as api};
+use logd_proto::rpc::internal::admin::admin_server::Admin;
+use logd_proto::rpc::internal::admin::{self as api};
 use logd_service::{OperatorApi, OperatorAuthorizer, OperatorPermission};
 use logd_share::ShareGroups;
 use logd_storage::Disk;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
 type Answer<T> = Result<Response<T>, Status>;
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The service. Until the broker belongs to a cluster, it says only how the search for one goes.
 /// Clones share it.
@@ -59,6 +63,13 @@ struct Ready {
     registry: Arc<Registry>,
     disk: Disk,
     vitals: Vitals,
+    serves_clients: AtomicBool,
+}
+
+impl Ready {
+    fn query(&self) -> BrokerQuery<'_> {
+        BrokerQuery::admin(&self.cluster, QUERY_TIMEOUT)
+    }
 }
 
 impl OperatorService {
@@ -80,6 +91,7 @@ impl OperatorService {
             registry,
             disk: disk.clone(),
             vitals,
+            serves_clients: AtomicBool::new(false),
         });
     }
 
@@ -87,6 +99,13 @@ impl OperatorService {
     pub fn set_security_reporter(&self, security_reporter: SecurityReporter) {
         // As above.
         let _ = self.security_reporter.set(security_reporter);
+    }
+
+    /// Until then, the cluster is unhealthy.
+    pub fn set_serving_clients(&self) {
+        if let Some(ready) = self.ready.get() {
+            ready.serves_clients.store(true, Ordering::Relaxed);
+        }
     }
 
     pub fn set_share_groups(&self, share: &Arc<ShareGroups>) {

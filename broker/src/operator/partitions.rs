@@ -5,7 +5,7 @@ use crate::cluster::{ClusterState, Topic};
 use crate::partition::{epoch_of, record_timestamps};
 use futures_util::future::join_all;
 use logd_proto::Uuid;
-use logd_proto::rpc::admin::{self as api};
+use logd_proto::rpc::internal::admin::{self as api};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::Status;
@@ -33,30 +33,20 @@ impl Ready {
         }
         let mut all: BTreeMap<(String, i32), api::Partition> =
             all.map(|p| ((p.topic.clone(), p.partition), p)).collect();
-        let others = view.brokers.values();
-        let others = others.filter(|b| b.id != self.cluster.node_id());
-        let asked = others.map(|b| {
-            let question = api::ListPartitionsRequest {
-                topic: wanted.topic.clone(),
-                led_here: true,
-            };
-            async move {
-                if !self.cluster.liveness.is_alive(b.id) {
-                    return (b.id, None);
-                }
-                let answer = self.ask(&b.rpc, |mut client| async move {
-                    client.list_partitions(question).await
-                });
-                (b.id, answer.await)
-            }
-        });
+        let request = api::ListPartitionsRequest {
+            led_here: true,
+            ..wanted
+        };
+        let responses = self
+            .query()
+            .others(|mut client| async move { client.list_partitions(request).await });
         let mut silent = Vec::new();
-        for (node, answer) in join_all(asked).await {
-            let Some(answer) = answer else {
+        for (node, response) in responses.await {
+            let Ok(response) = response else {
                 silent.push(node);
                 continue;
             };
-            for told in answer.partitions {
+            for told in response.partitions {
                 let key = (told.topic.clone(), told.partition);
                 if let Some(known) = all.get_mut(&key).filter(|k| k.epoch <= told.epoch) {
                     *known = told;
@@ -129,7 +119,6 @@ impl Ready {
                 positions.push(at);
             }
         }
-        let view = &self.cluster.view();
         let asked = by_leader
             .into_iter()
             .map(|(leader, (indexes, positions))| async move {
@@ -137,10 +126,12 @@ impl Ready {
                 let answer = if leader == self.cluster.node_id() {
                     self.list_record_timestamps(request).await.ok()?
                 } else {
-                    self.ask(&view.brokers.get(&leader)?.rpc, |mut client| async move {
-                        client.list_record_timestamps(request).await
-                    })
-                    .await?
+                    self.query()
+                        .broker(leader, |mut client| async move {
+                            client.list_record_timestamps(request).await
+                        })
+                        .await
+                        .ok()?
                 };
                 let renumbered = answer.timestamps.into_iter().filter_map(move |found| {
                     let position = *indexes.get(found.position as usize)?;

@@ -1,7 +1,7 @@
 //! Fragile replica placements, and decommissionings that cannot proceed.
 
 use super::Ready;
-use logd_proto::rpc::admin as api;
+use logd_proto::rpc::internal::admin as api;
 
 const PROBLEMS_MAX: usize = 1_000;
 
@@ -37,17 +37,14 @@ impl Ready {
     }
 
     async fn problems_at_controller(&self) -> Option<api::ListPlacementProblemsResponse> {
-        let (view, controller) = (self.cluster.view(), self.cluster.metadata.controller_id()?);
-        if controller == self.cluster.node_id() || !self.cluster.liveness.is_alive(controller) {
+        let controller = self.cluster.metadata.controller_id()?;
+        if controller == self.cluster.node_id() {
             return None;
         }
-        let response = self.ask(
-            &view.brokers.get(&controller)?.rpc,
-            |mut client| async move {
-                let request = api::ListPlacementProblemsRequest { local: true };
-                client.list_placement_problems(request).await
-            },
-        );
-        response.await
+        let response = self.query().broker(controller, |mut client| async move {
+            let request = api::ListPlacementProblemsRequest { local: true };
+            client.list_placement_problems(request).await
+        });
+        response.await.ok()
     }
 }

@@ -8,8 +8,7 @@
 
 use super::{Ready, status};
 use crate::cluster::{Held, Topic, decide_recovery};
-use futures_util::future::join_all;
-use logd_proto::rpc::admin::{self as api};
+use logd_proto::rpc::internal::admin::{self as api};
 use tonic::Status;
 
 /// A broker's replica, for another broker and for an operator.
@@ -62,29 +61,32 @@ struct Heard {
 
 impl Ready {
     async fn replicas(&self, topic: &Topic, index: i32) -> Heard {
-        let view = self.cluster.view();
-        let asked = view.brokers.values().map(|broker| async {
-            if broker.id == self.cluster.node_id() {
-                return (
-                    broker.id,
-                    Some(self.cluster.recovery.local_replica(&topic.id, index)),
-                );
-            }
-            let question = api::DescribeReplicaRequest {
-                topic: topic.name.clone(),
-                partition: index,
-            };
-            let answer = self.ask(&broker.rpc, |mut client| async move {
-                client.describe_replica(question).await
-            });
-            (broker.id, answer.await.map(understood))
-        });
+        let request = api::DescribeReplicaRequest {
+            topic: topic.name.clone(),
+            partition: index,
+        };
+        let query = self.query().calling_dead_brokers();
+        let responses = query
+            .others(|mut client| async move { client.describe_replica(request).await })
+            .await;
+        let mut replicas: Vec<_> = responses
+            .into_iter()
+            .map(|(node, response)| (node, response.ok().map(understood)))
+            .collect();
+        let (local, replica) = (
+            self.cluster.node_id(),
+            self.cluster.recovery.local_replica(&topic.id, index),
+        );
+        replicas.insert(
+            replicas.partition_point(|(node, _)| *node < local),
+            (local, Some(replica)),
+        );
         let mut heard = Heard {
             held: Vec::new(),
             silent: Vec::new(),
             away: Vec::new(),
         };
-        for (node, answer) in join_all(asked).await {
+        for (node, answer) in replicas {
             match answer {
                 Some(held) => heard.held.push(held),
                 None if self.cluster.liveness.is_alive(node) => heard.silent.push(node),

@@ -1,8 +1,7 @@
 //! How brokers are secured, who uses them, and whom they refused.
 
 use super::{OperatorService, Ready};
-use futures_util::future::join_all;
-use logd_proto::rpc::admin::{self as api};
+use logd_proto::rpc::internal::admin::{self as api};
 use std::sync::Arc;
 use tonic::Status;
 
@@ -32,29 +31,28 @@ impl OperatorService {
                 silent: Vec::new(),
             });
         }
-        let view = ready.cluster.view();
-        let asked = view.brokers.values().map(|broker| async {
-            if broker.id == ready.cluster.node_id() {
-                return (broker.id, Some(own()));
-            }
-            let answer = ready.ask(&broker.rpc, |mut client| async move {
-                let here = true;
-                client
-                    .describe_security(api::DescribeSecurityRequest { here })
-                    .await
-            });
-            (
-                broker.id,
-                answer.await.and_then(|mut told| told.brokers.pop()),
-            )
-        });
-        let mut all = api::DescribeSecurityResponse::default();
-        for (node, told) in join_all(asked).await {
-            match told {
-                Some(told) => all.brokers.push(told),
+        let request = api::DescribeSecurityRequest { here: true };
+        let query = ready.query().calling_dead_brokers();
+        let responses =
+            query.others(move |mut client| async move { client.describe_security(request).await });
+        let (view, own, mut all) = (
+            ready.cluster.view(),
+            own(),
+            api::DescribeSecurityResponse::default(),
+        );
+        for (node, response) in responses.await {
+            match response
+                .ok()
+                .and_then(|mut response| response.brokers.pop())
+            {
+                Some(broker) => all.brokers.push(broker),
                 None => all.silent.push(node),
             }
         }
+        let position = all
+            .brokers
+            .partition_point(|broker| broker.node_id < own.node_id);
+        all.brokers.insert(position, own);
         for broker in &mut all.brokers {
             let identity = view.certificates.get(&broker.node_id);
             broker.identity = identity.cloned().unwrap_or_default();

@@ -1,9 +1,8 @@
 //! A share group's records by state. Its coordinator has the delivery counts; only partition leaders know locks and discards.
 
 use super::Ready;
-use futures_util::future::join_all;
 use logd_proto::ErrorCode;
-use logd_proto::rpc::admin as api;
+use logd_proto::rpc::internal::admin as api;
 use logd_share::ShareGroups;
 use tonic::Status;
 
@@ -13,7 +12,7 @@ impl Ready {
         share: &ShareGroups,
         request: &api::CountShareRecordsRequest,
     ) -> Result<api::CountShareRecordsResponse, Status> {
-        let (view, node_id) = (self.cluster.view(), self.cluster.node_id());
+        let node_id = self.cluster.node_id();
         let discarded = share.discarded_records(&request.group);
         let mut counts = api::CountShareRecordsResponse {
             locked: share.locked_records(&request.group),
@@ -36,29 +35,21 @@ impl Ready {
                 counts.retried += range.count;
             }
         }
-        let mut calls = Vec::new();
-        for broker in view.brokers.values().filter(|b| b.id != node_id) {
-            if !self.cluster.liveness.is_alive(broker.id) {
-                counts.unreported_brokers.push(broker.id);
-                continue;
-            }
-            let request = api::CountShareRecordsRequest {
-                group: request.group.clone(),
-                local: true,
-            };
-            let call = self.ask(&broker.rpc, |mut client| async move {
-                client.count_share_records(request).await
-            });
-            calls.push(async move { (broker.id, call.await) });
-        }
-        for (node, response) in join_all(calls).await {
+        let request = api::CountShareRecordsRequest {
+            group: request.group.clone(),
+            local: true,
+        };
+        let responses = self
+            .query()
+            .others(|mut client| async move { client.count_share_records(request).await });
+        for (node, response) in responses.await {
             match response {
-                Some(more) => {
+                Ok(more) => {
                     counts.locked += more.locked;
                     counts.discarded += more.discarded;
                     counts.unreported_brokers.extend(more.unreported_brokers);
                 }
-                None => counts.unreported_brokers.push(node),
+                Err(_) => counts.unreported_brokers.push(node),
             }
         }
         Ok(counts)

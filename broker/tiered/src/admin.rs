@@ -5,11 +5,11 @@ use crate::error::{RemoteError, Result};
 use crate::remote_partition::{RemotePartition, log_key};
 use crate::status::{cluster_status, local_status};
 use crate::{losses, metadata_backup, restore};
-use futures_util::future::{OptionFuture, join_all};
-use logd_cluster::{FeatureLevel, RemoteCommand};
-use logd_proto::rpc::backup::backup_server::Backup;
-use logd_proto::rpc::backup::{self as api};
+use futures_util::future::OptionFuture;
+use logd_cluster::{FeatureLevel, QueryError, RemoteCommand};
 use logd_proto::rpc::backup_completeness::UploadState;
+use logd_proto::rpc::internal::backup::backup_server::Backup;
+use logd_proto::rpc::internal::backup::{self as api};
 use logd_service::{OperatorAuthorizer, OperatorPermission};
 use logd_storage::LogKey;
 use std::fmt::Debug;
@@ -68,28 +68,32 @@ async fn status(
     if !name.is_empty() && context.cluster.view().topic(name).is_none() {
         return Err(unknown_topic(name));
     }
-    let calls = logd_service::live_peers(&context.cluster)
-        .into_iter()
-        .map(|broker| async move {
-            let request = api::StatusRequest {
-                topic: name.to_owned(),
-                local: true,
-            };
-            let report = context.call(&broker, |mut client| async move {
-                match upload {
-                    true => client.upload(request).await,
-                    false => client.status(request).await,
-                }
-            });
-            report.await.unwrap_or_else(|error| api::StatusResponse {
-                errors: vec![error.into()],
-                ..api::StatusResponse::default()
-            })
-        });
+    let local = api::StatusRequest {
+        topic: name.to_owned(),
+        local: true,
+    };
+    let calls = context.query().others(move |mut client| async move {
+        match upload {
+            true => client.upload(local).await,
+            false => client.status(local).await,
+        }
+    });
     // Without it, a backup that has nothing waiting would succeed although its bucket is gone.
     let probe = async { context.directory.check_probe(context.probe()?).await };
     let probe = OptionFuture::from(upload.then(|| tokio::time::timeout(PROBE_TIMEOUT, probe)));
-    let (mut reports, probed) = tokio::join!(join_all(calls), probe);
+    let (responses, probed) = tokio::join!(calls, probe);
+    let mut reports = Vec::new();
+    for (node, response) in responses {
+        match response {
+            Ok(report) => reports.push(report),
+            Err(QueryError::Dead) => {}
+            Err(error) => {
+                let mut report = api::StatusResponse::default();
+                report.add_error(api::StatusError::failure(error.of_broker(node).to_string()));
+                reports.push(report);
+            }
+        }
+    }
     let bucket_error = match probed {
         None | Some(Ok(Ok(()))) => String::new(),
         Some(Ok(Err(error))) => error.into(),
@@ -244,7 +248,7 @@ impl Backup for BackupService {
             .cluster
             .leaders
             .get(&known.id, partition)
-            .and_then(|claim| view.brokers.get(&claim.node));
+            .map(|claim| claim.node);
         if let Some(leader) = leader.filter(|_| !offsets.is_empty()) {
             let report = api::ReportDamageRequest {
                 topic: known.name.clone(),
@@ -253,7 +257,8 @@ impl Backup for BackupService {
             };
             // If this fails, the next verification finds the damage again.
             _ = context
-                .call(leader, |mut client| async move {
+                .query()
+                .broker(leader, |mut client| async move {
                     client.report_damage(report).await
                 })
                 .await;

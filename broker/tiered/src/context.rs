@@ -8,9 +8,12 @@ use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::replication::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use logd_base::config::topic::TopicConfig;
-use logd_cluster::{Answer, BrokerInfo, Cluster, Command, FeatureLevel, RemoteCommand, Topic};
-use logd_proto::rpc::backup::backup_client::BackupClient;
-use logd_proto::rpc::backup::{MetadataStatus, UploadMode};
+use logd_cluster::{
+    Answer, BrokerQuery, Cluster, Command, FeatureLevel, QUERY_RESPONSE_BYTES_MAX, RemoteCommand,
+    Topic,
+};
+use logd_proto::rpc::internal::backup::backup_client::BackupClient;
+use logd_proto::rpc::internal::backup::{MetadataStatus, UploadMode};
 use logd_replication::partition::Registry;
 use logd_replication::raft::Throttle;
 use logd_storage::{Disk, LogKey};
@@ -20,7 +23,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use tonic::transport::Channel;
-use tonic::{Response, Status};
 
 /// The internal topics that are backed up.
 pub const GROUP_TOPICS: [&str; 2] = [OFFSETS_TOPIC, SHARE_STATE_TOPIC];
@@ -54,7 +56,7 @@ pub enum TaskId {
 /// What a task reports, and what an operator asks of it.
 #[derive(Debug, Clone, Default)]
 pub struct TaskProgress {
-    pub error: Option<String>,
+    pub error: Option<RemoteError>,
     /// The offset or metadata index up to which an operator waits for the upload.
     pub requested: Option<i64>,
     /// An offset that is not uploaded yet, and when it was first seen.
@@ -142,16 +144,9 @@ impl TieredContext {
         }
     }
 
-    pub async fn call<T, F>(
-        &self,
-        broker: &BrokerInfo,
-        call: impl FnOnce(BackupClient<Channel>) -> F,
-    ) -> Result<T>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        let call = |channel| call(BackupClient::new(channel).max_decoding_message_size(64 << 20));
-        let result = logd_service::call_peer(&self.cluster, broker, PEER_TIMEOUT, call).await;
-        result.map_err(RemoteError::Failed)
+    pub fn query(&self) -> BrokerQuery<'_, BackupClient<Channel>> {
+        BrokerQuery::new(&self.cluster, PEER_TIMEOUT, |channel| {
+            BackupClient::new(channel).max_decoding_message_size(QUERY_RESPONSE_BYTES_MAX)
+        })
     }
 }

@@ -6,8 +6,8 @@ use crate::error::{RemoteError, Result};
 use crate::metadata_backup;
 use crate::ownership::Ownership;
 use bytes::Bytes;
-use logd_cluster::{PinnedBucket, RemoteCommand, TopicId, finished_restores};
-use logd_proto::rpc::backup::CheckBucketRequest;
+use logd_cluster::{PinnedBucket, QueryError, RemoteCommand, TopicId, finished_restores};
+use logd_proto::rpc::internal::backup::CheckBucketRequest;
 use logd_service::now_ms;
 use std::collections::{BTreeMap, BTreeSet};
 use tracing::info;
@@ -111,16 +111,18 @@ impl MetadataUploader {
             }
         }
         let url = context.url.to_string();
-        for broker in logd_service::live_peers(&context.cluster) {
-            let request = CheckBucketRequest {
-                url: url.clone(),
-                probe,
-            };
-            context
-                .call(&broker, |mut client| async move {
-                    client.check_bucket(request).await
-                })
-                .await?;
+        let request = CheckBucketRequest {
+            url: url.clone(),
+            probe,
+        };
+        let responses = context
+            .query()
+            .others(|mut client| async move { client.check_bucket(request).await });
+        for (node, response) in responses.await {
+            match response {
+                Ok(_) | Err(QueryError::Dead) => {}
+                Err(error) => return Err(RemoteError::failed(error.of_broker(node))),
+            }
         }
         context
             .propose(RemoteCommand::PinBucket(PinnedBucket { url, probe }))

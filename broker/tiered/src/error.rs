@@ -2,6 +2,7 @@
 
 use logd_base::metrics;
 use logd_proto::rpc::backup_completeness::DELETION_FAILED;
+use logd_proto::rpc::internal::backup::{ErrorKind, StatusError};
 use std::fmt::Display;
 use tonic::Status;
 
@@ -16,6 +17,9 @@ pub enum RemoteError {
     /// The bucket, the disk or the Raft group has failed. A later attempt may succeed.
     #[error("{0}")]
     Failed(String),
+    /// A failure that does not affect the backup.
+    #[error("{DELETION_FAILED}{0}")]
+    Deletion(String),
 }
 
 impl RemoteError {
@@ -30,13 +34,25 @@ impl RemoteError {
         }
     }
 
-    /// Marks a failure that does not affect the backup.
     pub(crate) fn in_deletion(self) -> Self {
-        Self::Failed(format!("{DELETION_FAILED}{self}"))
+        Self::Deletion(self.to_string())
+    }
+
+    /// Damage counts as a loss only once the metadata records it, because a leader may still repair it.
+    pub(crate) fn to_status_error(&self) -> StatusError {
+        let kind = match self {
+            Self::Deletion(_) => ErrorKind::Deletion,
+            Self::Missing(_) | Self::Damaged { .. } | Self::Failed(_) => ErrorKind::Failure,
+        };
+        StatusError {
+            kind: kind.into(),
+            topic: String::new(),
+            message: self.to_string(),
+        }
     }
 
     pub(crate) fn is_data_loss(&self) -> bool {
-        !matches!(self, Self::Failed(_))
+        matches!(self, Self::Missing(_) | Self::Damaged { .. })
     }
 
     /// For the failed read of an object that should exist.

@@ -5,6 +5,7 @@ use crate::error::Result;
 use logd_cluster::{ClusterState, FeatureLevel, LossCause, RemoteCommand, RemoteLoss, TopicId};
 use logd_proto::Uuid;
 use logd_proto::rpc::backup_completeness::DATA_LOSS;
+use logd_proto::rpc::internal::backup::{ErrorKind, StatusError};
 use logd_storage::LogKey;
 use std::ops::Range;
 
@@ -72,8 +73,21 @@ pub fn of_topic(state: &ClusterState, name: &str) -> Vec<RemoteLoss> {
         .collect()
 }
 
-/// A line for each partition and cause.
 pub fn describe(state: &ClusterState, name: &str) -> Vec<String> {
+    let errors = status_errors(state, name).into_iter();
+    errors.map(|error| error.message).collect()
+}
+
+fn status_error(topic: &str, what: &str) -> StatusError {
+    StatusError {
+        kind: ErrorKind::Loss.into(),
+        topic: topic.to_owned(),
+        message: format!("{DATA_LOSS}{what}"),
+    }
+}
+
+/// One for each partition and cause.
+pub fn status_errors(state: &ClusterState, name: &str) -> Vec<StatusError> {
     let offsets = |loss: &RemoteLoss| match loss.end {
         i64::MAX => format!("from {} on", loss.start),
         end => format!("{} to {}", loss.start, end - 1),
@@ -91,8 +105,9 @@ pub fn describe(state: &ClusterState, name: &str) -> Vec<String> {
             LossCause::Damaged => "are damaged in the bucket, and no longer on the brokers",
             LossCause::NotRestored => "were not restored",
         };
-        Some(format!(
-            "{DATA_LOSS}{topic}/{partition}: offsets {offsets} {cause}"
+        Some(status_error(
+            topic,
+            &format!("{topic}/{partition}: offsets {offsets} {cause}"),
         ))
     };
     let losses = of_topic(state, name);

@@ -5,8 +5,8 @@ use crate::losses;
 use logd_base::metrics::{self, RemoteGauges};
 use logd_cluster::{Topic, TopicId, TopicRestore};
 use logd_proto::Uuid;
-use logd_proto::rpc::backup::{self as api, UploadMode};
 use logd_proto::rpc::backup_completeness::{ProblemKind, UNDER_REPLICATED};
+use logd_proto::rpc::internal::backup::{self as api, UploadMode};
 use logd_replication::partition::Partition;
 use logd_service::now_ms;
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,19 +78,18 @@ fn collect_status(context: &TieredContext, name: &str, upload: bool) -> api::Sta
             status.partitions.push(led);
         }
     }
-    if view.remote.bucket.is_some() {
-        status.errors.extend(
-            context
-                .probe()
-                .err()
-                .map(|error| format!("broker {node}: {error}")),
-        );
+    if view.remote.bucket.is_some()
+        && let Err(error) = context.probe()
+    {
+        status.add_error(api::StatusError::failure(format!("broker {node}: {error}")));
     }
     for (id, task) in &tasks {
         let progress = task.progress.lock().clone();
+        if let (TaskId::PurgeTopics | TaskId::BackUpMetadata, Some(error)) = (id, &progress.error) {
+            status.add_error(error.to_status_error());
+        }
         match id {
-            TaskId::Archive(..) => {}
-            TaskId::PurgeTopics => status.errors.extend(progress.error),
+            TaskId::Archive(..) | TaskId::PurgeTopics => {}
             TaskId::BackUpMetadata => {
                 request(task, view.applied as i64);
                 let index = view.applied.max(progress.metadata.uploaded_index);
@@ -99,7 +98,6 @@ fn collect_status(context: &TieredContext, name: &str, upload: bool) -> api::Sta
                     ..progress.metadata
                 });
                 status.unknown_prefixes = progress.unknown_prefixes;
-                status.errors.extend(progress.error);
             }
             TaskId::Restore(key) => {
                 let topic = topic_of(Uuid::from_bytes(key.topic))
@@ -155,6 +153,11 @@ fn partition_status(
         .waiting_since
         .filter(|(offset, _)| *offset > remote_end);
     progress.waiting_since = lags.then(|| unmet.unwrap_or((offsets.high_watermark, now)));
+    let error = progress
+        .error
+        .as_ref()
+        .map(|error| error.to_status_error())
+        .unwrap_or_default();
     Some(api::PartitionStatus {
         topic: topic.name.clone(),
         partition: partition.index(),
@@ -173,7 +176,8 @@ fn partition_status(
             .waiting_since
             .map_or(0, |(_, since)| (now - since).max(1)),
         uploaded_ms: manifest.uploaded_ms,
-        error: progress.error.clone().unwrap_or_default(),
+        error: error.message,
+        error_kind: error.kind,
     })
 }
 
@@ -190,7 +194,9 @@ pub async fn publish_gauges(context: &TieredContext) {
         .replace(api::MetadataStatus::default())
         .is_some()
     {
-        status.errors.extend(losses::describe(&view, ""));
+        for loss in losses::status_errors(&view, "") {
+            status.add_error(loss);
+        }
         status
             .restores
             .resize_with(view.remote.restores.len(), Default::default);
@@ -230,6 +236,9 @@ pub fn cluster_status(
     };
     let (mut led, mut copies) = (BTreeMap::new(), Vec::new());
     for report in reports {
+        for error in report.classified_errors() {
+            status.add_error(error);
+        }
         led.extend(
             report
                 .partitions
@@ -242,15 +251,16 @@ pub fn cluster_status(
             .into_iter()
             .chain(report.metadata)
             .max_by_key(|metadata| metadata.index);
-        status.errors.extend(report.errors);
         status.unknown_prefixes.extend(report.unknown_prefixes);
     }
-    if status.errors.is_empty() {
-        status
-            .errors
-            .extend(context.probe().err().map(String::from));
+    if status.errors.is_empty()
+        && let Err(error) = context.probe()
+    {
+        status.add_error(error.to_status_error());
     }
-    status.errors.extend(losses::describe(&view, name));
+    for loss in losses::status_errors(&view, name) {
+        status.add_error(loss);
+    }
     let mut topics: Vec<_> = view
         .topics
         .values()
@@ -318,13 +328,15 @@ fn restore_status(
         status.copied_bytes = status.bytes.min(status.copied_bytes + copy.copied_bytes);
         status.errors.extend(copy.errors.iter().cloned());
     }
-    status.errors.extend(stopped_brokers(context, topic));
+    let (waiting, is_available) = stopped_brokers(context, topic).unzip();
+    status.under_replicated = Some(is_available == Some(true));
+    status.errors.extend(waiting);
     status.errors.truncate(RESTORE_ERRORS_MAX);
     status
 }
 
-/// Names the stopped brokers that a restored topic waits for.
-fn stopped_brokers(context: &TieredContext, topic: &Topic) -> Option<String> {
+/// Names the stopped brokers that a restored topic waits for, and says whether it is available without them.
+fn stopped_brokers(context: &TieredContext, topic: &Topic) -> Option<(String, bool)> {
     let (mut stopped, mut is_available) = (BTreeSet::new(), true);
     for index in topic.moves.keys() {
         let target = topic.target(*index)?;
@@ -341,10 +353,9 @@ fn stopped_brokers(context: &TieredContext, topic: &Topic) -> Option<String> {
         .iter()
         .map(|node| format!("broker {node}"))
         .collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "{prefix}waiting for {} to return, or for a reassignment",
-            names.join(" and ")
-        )
-    })
+    let message = format!(
+        "{prefix}waiting for {} to return, or for a reassignment",
+        names.join(" and ")
+    );
+    (!names.is_empty()).then_some((message, is_available))
 }

@@ -8,7 +8,7 @@ use crate::remote_partition::log_key;
 use crate::{losses, restore, status};
 use logd_cluster::{FeatureLevel, LossCause};
 use logd_proto::Uuid;
-use logd_proto::rpc::backup::UploadMode;
+use logd_proto::rpc::internal::backup::UploadMode;
 use logd_replication::partition::Partition;
 use logd_service::now_ms;
 use logd_storage::LogKey;
@@ -115,10 +115,7 @@ struct Task {
 impl Task {
     /// Logs only the first failure, and the recovery.
     fn report(&self, name: &str, error: Option<&RemoteError>) {
-        let previous = std::mem::replace(
-            &mut self.state.progress.lock().error,
-            error.map(RemoteError::to_string),
-        );
+        let previous = std::mem::replace(&mut self.state.progress.lock().error, error.cloned());
         match (previous, error) {
             (None, Some(error)) => warn!(task = name, %error, "tiered storage failed; retrying"),
             (Some(_), None) => info!(task = name, "tiered storage works again"),

@@ -1,7 +1,8 @@
 //! The state of two-replica failover, as `topic describe` and `cluster health` show it.
 
 use logctl_common::args::PartitionName;
-use logd_proto::rpc::admin as api;
+use logctl_common::output::{Out, escaped};
+use logd_proto::rpc::internal::admin as api;
 use serde::Serialize;
 
 use crate::operator::Operator;
@@ -31,20 +32,42 @@ impl FailoverReplica {
     }
 }
 
+#[derive(Debug, Default)]
+pub struct FailoverList {
+    pub replicas: Vec<FailoverReplica>,
+    unreported_brokers: Vec<api::UnreportedBroker>,
+}
+
+impl FailoverList {
+    /// The replicas, after a warning for each broker whose own are missing.
+    pub fn warn_if_partial(self, out: Out) -> Vec<FailoverReplica> {
+        for broker in self.unreported_brokers {
+            out.warn(&escaped(&format!(
+                "the failover state is unknown on {broker}"
+            )));
+        }
+        self.replicas
+    }
+}
+
 /// The replicas of one topic, or of all. Empty if the broker is older or does not answer.
-pub async fn list(operator: &mut Operator, topic: Option<&str>) -> Vec<FailoverReplica> {
+pub async fn list(operator: &mut Operator, topic: Option<&str>) -> FailoverList {
     let topic = topic.unwrap_or_default().to_owned();
     let response = operator.ask("failovers", |mut client| async move {
         let local = false;
         let request = api::ListFailoversRequest { topic, local };
         client.list_failovers(request).await
     });
-    let replicas = response.await.unwrap_or_default().replicas.into_iter();
+    let response = response.await.unwrap_or_default();
+    let replicas = response.replicas.into_iter();
     let shown = replicas.map(|replica| FailoverReplica {
         topic: replica.topic,
         partition: replica.partition,
         node: replica.node_id,
         offline_reason: replica.offline_reason,
     });
-    shown.collect()
+    FailoverList {
+        replicas: shown.collect(),
+        unreported_brokers: response.unreported_brokers,
+    }
 }

@@ -97,7 +97,7 @@ impl Drop for Cluster {
 
 /// All ports of a cluster from there on are free, and not of those that the system gives to connections or
 /// other tests to their brokers.
-fn free_base_port() -> u16 {
+pub fn free_base_port() -> u16 {
     const BASES: std::ops::Range<u16> = 2_000..8_000;
     // The ranges of neighbouring clusters interleave, and a port stays free until its broker starts.
     static RESERVED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());

@@ -49,3 +49,4 @@ mod topics;
 mod transactions;
 mod tree;
 mod units;
+mod unreported_broker;

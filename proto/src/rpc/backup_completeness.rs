@@ -3,16 +3,13 @@
 //! A backup is complete if a restore would bring every acknowledged record of the uploaded topics, and the current metadata.
 //! What is unknown counts as missing. Records that wait for their regular upload make it incomplete, but are no [`Problem`].
 
-use super::backup::{PartitionStatus, StatusResponse, TopicRestore, UploadMode};
-
-/// Begins an entry of [`StatusResponse::errors`] that names lost offsets.
-pub const DATA_LOSS: &str = "data loss: ";
-
-/// Begins an error that leaves garbage in the bucket, and does not affect the backup.
-pub const DELETION_FAILED: &str = "deleting unused objects: ";
-
-/// Begins the error of a restored topic that has a majority of its replicas, and waits for stopped brokers.
-pub const UNDER_REPLICATED: &str = "under-replicated: ";
+use super::backup as released;
+use super::internal::backup::{
+    ErrorKind, PartitionStatus, StatusError, StatusResponse, TopicRestore, UploadMode,
+};
+use super::legacy_findings::error_kind;
+pub use super::legacy_findings::{DATA_LOSS, DELETION_FAILED, UNDER_REPLICATED};
+use prost::Message;
 
 /// Uploads are overdue this long after the upload interval, as in the alert `LogdRemoteUploadLag`.
 const OVERDUE_MS: i64 = 900_000;
@@ -87,17 +84,43 @@ impl Problem {
 impl ProblemKind {
     /// Classifies an error of a status or of one of its partitions.
     pub fn of_error(error: &str) -> Self {
-        if error.starts_with(DATA_LOSS) {
-            Self::Loss
-        } else if error.starts_with(DELETION_FAILED) {
-            Self::Deletion
-        } else {
-            Self::Failing
+        Self::of_kind(error_kind(error))
+    }
+
+    /// A kind that this release does not know is read as unspecified.
+    fn of_kind(kind: ErrorKind) -> Self {
+        match kind {
+            ErrorKind::Loss => Self::Loss,
+            ErrorKind::Deletion => Self::Deletion,
+            ErrorKind::Failure | ErrorKind::Unspecified => Self::Failing,
         }
     }
 }
 
+impl StatusError {
+    /// A failure that concerns no single topic.
+    pub fn failure(message: String) -> Self {
+        Self {
+            kind: ErrorKind::Failure.into(),
+            topic: String::new(),
+            message,
+        }
+    }
+
+    /// How urgent it is.
+    pub fn problem_kind(&self) -> ProblemKind {
+        ProblemKind::of_kind(self.kind())
+    }
+}
+
 impl PartitionStatus {
+    fn problem_kind(&self) -> Option<ProblemKind> {
+        match self.error_kind == ErrorKind::Unspecified as i32 {
+            true => (!self.error.is_empty()).then(|| ProblemKind::of_error(&self.error)),
+            false => Some(ProblemKind::of_kind(self.error_kind())),
+        }
+    }
+
     /// Whether the bucket has a catalog, and that has reached this log start and this end.
     pub fn has_uploaded(&self, log_start: i64, end: i64) -> bool {
         let lacks_catalog = self.uploaded_ms == 0 && self.lag_ms > 0 && self.lag_bytes == 0;
@@ -106,7 +129,10 @@ impl PartitionStatus {
 
     /// The worst state that applies.
     pub fn state(&self) -> UploadState {
-        if !self.error.is_empty() && ProblemKind::of_error(&self.error) != ProblemKind::Deletion {
+        if self
+            .problem_kind()
+            .is_some_and(|kind| kind != ProblemKind::Deletion)
+        {
             UploadState::Failing
         } else if self.leader.is_none() {
             UploadState::Unknown
@@ -145,15 +171,6 @@ impl PartitionStatus {
     }
 }
 
-impl TopicRestore {
-    /// Whether the restore has done all that it can until stopped brokers return.
-    pub fn is_under_replicated(&self) -> bool {
-        self.errors
-            .iter()
-            .any(|error| error.starts_with(UNDER_REPLICATED))
-    }
-}
-
 impl StatusResponse {
     /// The bytes in the bucket of each uploaded topic; `None` if the leader of one of its partitions did not respond.
     pub fn remote_sizes(&self) -> std::collections::HashMap<String, Option<u64>> {
@@ -172,13 +189,11 @@ impl StatusResponse {
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         let mut add = |kind, message| problems.push(Problem { kind, message });
-        for error in self
-            .errors
-            .iter()
-            .chain([&self.bucket_error])
-            .filter(|error| !error.is_empty())
-        {
-            add(ProblemKind::of_error(error), error.clone());
+        for error in self.classified_errors() {
+            add(error.problem_kind(), error.message);
+        }
+        if !self.bucket_error.is_empty() {
+            add(ProblemKind::Failing, self.bucket_error.clone());
         }
         for TopicRestore { topic, errors, .. } in &self.restores {
             let cause = errors.first().map_or("keep its source", String::as_str);
@@ -221,10 +236,90 @@ impl StatusResponse {
     }
 }
 
+/// A released message as its internal counterpart, whose methods hold the rules.
+fn internal<T: Message + Default>(message: &impl Message) -> T {
+    T::decode(message.encode_to_vec().as_slice()).unwrap_or_default()
+}
+
+impl released::PartitionStatus {
+    /// Whether the bucket has a catalog, and that has reached this log start and this end.
+    pub fn has_uploaded(&self, log_start: i64, end: i64) -> bool {
+        internal::<PartitionStatus>(self).has_uploaded(log_start, end)
+    }
+
+    /// The worst state that applies.
+    pub fn state(&self) -> UploadState {
+        internal::<PartitionStatus>(self).state()
+    }
+
+    /// The state in words, with any error.
+    pub fn explanation(&self) -> String {
+        internal::<PartitionStatus>(self).explanation()
+    }
+
+    /// The partition's name and its explanation.
+    pub fn summary(&self) -> String {
+        internal::<PartitionStatus>(self).summary()
+    }
+}
+
+impl released::TopicRestore {
+    /// Whether the restore has done all that it can until stopped brokers return.
+    pub fn is_under_replicated(&self) -> bool {
+        internal::<TopicRestore>(self).is_under_replicated()
+    }
+}
+
+impl released::StatusResponse {
+    /// The bytes in the bucket of each uploaded topic; `None` if the leader of one of its partitions did not respond.
+    pub fn remote_sizes(&self) -> std::collections::HashMap<String, Option<u64>> {
+        internal::<StatusResponse>(self).remote_sizes()
+    }
+
+    /// The most urgent first.
+    pub fn problems(&self) -> Vec<Problem> {
+        internal::<StatusResponse>(self).problems()
+    }
+
+    /// Whether nothing waits for its upload, and no problem affects the backup.
+    pub fn is_complete(&self) -> bool {
+        internal::<StatusResponse>(self).is_complete()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::ProblemKind::*;
     use super::*;
+
+    #[test]
+    fn kinds_decide_whatever_the_messages_say() {
+        for (kind, expected) in [
+            (ErrorKind::Failure as i32, [Failing, Failing]),
+            (ErrorKind::Loss as i32, [Loss, Failing]),
+            (ErrorKind::Deletion as i32, [Deletion, Deletion]),
+            (99, [Failing, Failing]),
+        ] {
+            for message in ["scrambled", DATA_LOSS, DELETION_FAILED] {
+                let mut status = StatusResponse {
+                    partitions: vec![PartitionStatus {
+                        leader: Some(1),
+                        error: message.into(),
+                        error_kind: kind,
+                        ..Default::default()
+                    }],
+                    metadata: Some(Default::default()),
+                    ..Default::default()
+                };
+                status.add_error(StatusError {
+                    kind,
+                    ..StatusError::failure(message.into())
+                });
+                let kinds: Vec<_> = status.problems().iter().map(|p| p.kind).collect();
+                assert_eq!(kinds, expected, "{status:?}");
+            }
+        }
+    }
 
     #[test]
     fn only_a_failing_deletion_leaves_a_backup_complete() {

@@ -2,7 +2,11 @@
 //!
 //! The broker's commands and metrics, `logctl` and the console all judge a link by [`obstacles`].
 
-use super::mirror::{Finding, LinkStatus, PartitionStatus, TopicState, TopicStatus};
+use super::internal::mirror::{
+    Finding, FindingCause, FindingKind, LinkStatus, PartitionStatus, TopicState, TopicStatus,
+};
+use super::legacy_findings::FINDING_PREFIXES;
+pub use super::legacy_findings::{COMPACTED, OFFSET_CONFLICT};
 use std::fmt;
 
 /// After this long without an answer from the source, its last known end says nothing.
@@ -30,14 +34,6 @@ pub enum ObstacleKind {
 }
 
 use ObstacleKind::{Blocked, Failure, Loss, Missed, Refused, Transaction, Unknown, Waiting};
-
-/// How a [`Finding`] carries a kind. Any other blocker is [`Blocked`].
-const PREFIXES: [(ObstacleKind, &str); 4] = [
-    (Waiting, "waiting: "),
-    (Refused, "refused writes: "),
-    (Unknown, "unknown: "),
-    (Loss, "data loss: "),
-];
 
 impl ObstacleKind {
     /// Every kind.
@@ -87,12 +83,47 @@ impl ObstacleKind {
 
     /// An obstacle for [`LinkStatus::findings`].
     pub fn finding(self, subject: impl fmt::Display, message: impl fmt::Display) -> Finding {
-        let prefix = PREFIXES.iter().find(|(kind, _)| *kind == self);
+        let kind = match self {
+            Transaction | Waiting => FindingKind::Waiting,
+            Refused => FindingKind::Refused,
+            Unknown => FindingKind::Unknown,
+            Blocked | Failure => FindingKind::Blocked,
+            Missed | Loss => FindingKind::Loss,
+        };
+        let prefix = FINDING_PREFIXES.iter().find(|(of, _)| *of == kind);
         Finding {
             is_blocker: self >= Blocked,
             subject: subject.to_string(),
             message: format!("{}{message}", prefix.map_or("", |(_, prefix)| prefix)),
+            kind: kind.into(),
+            ..Finding::default()
         }
+    }
+}
+
+impl Finding {
+    /// Adds the cause, and where it lies.
+    #[must_use]
+    pub fn with_cause(self, cause: FindingCause, topic: &str, partition: Option<i32>) -> Self {
+        Self {
+            cause: cause.into(),
+            topic: topic.to_owned(),
+            partition,
+            ..self
+        }
+    }
+
+    /// Whether a new comparison of these topics with the source must keep the finding, because it could not find it again.
+    pub fn outlasts_refresh(&self, topics: &std::collections::BTreeSet<String>) -> bool {
+        let finding = self.classified();
+        let is_remembered = match FindingCause::try_from(finding.cause) {
+            Ok(FindingCause::OffsetConflict | FindingCause::Compaction) | Err(_) => true,
+            Ok(FindingCause::Other | FindingCause::OpenTransaction) => matches!(
+                FindingKind::try_from(finding.kind),
+                Ok(FindingKind::Refused) | Err(_)
+            ),
+        };
+        is_remembered && (finding.topic.is_empty() || topics.contains(&finding.topic))
     }
 }
 
@@ -121,12 +152,15 @@ impl Obstacle {
 
     /// `None` for a mere note.
     pub fn of_finding(finding: &Finding) -> Option<Self> {
-        let prefixed = PREFIXES
-            .iter()
-            .find(|(_, prefix)| finding.message.starts_with(prefix));
-        let kind = prefixed
-            .map(|(kind, _)| *kind)
-            .or(finding.is_blocker.then_some(Blocked))?;
+        let kind = match finding.classified().kind() {
+            FindingKind::Note => return None,
+            FindingKind::Waiting => Waiting,
+            FindingKind::Refused => Refused,
+            FindingKind::Unknown => Unknown,
+            FindingKind::Loss => Loss,
+            // A kind that this release does not know is read as unspecified.
+            FindingKind::Blocked | FindingKind::Unspecified => Blocked,
+        };
         let message = finding.message.trim_start_matches("waiting: ");
         Some(Self::new(kind, &finding.subject, message))
     }
@@ -308,13 +342,68 @@ mod tests {
         assert_eq!(promoted, [Loss, Missed]);
     }
 
+    /// As it is, with a misleading message, and as an older broker sends it.
+    fn variants(finding: Finding) -> [Finding; 3] {
+        let scrambled = Finding {
+            message: format!("unknown: {COMPACTED} in orders-0"),
+            ..finding.clone()
+        };
+        let untyped = Finding {
+            kind: 0,
+            ..finding.clone().with_cause(FindingCause::Other, "", None)
+        };
+        [finding, scrambled, untyped]
+    }
+
+    #[test]
+    fn a_remembered_finding_blocks_only_its_own_topic() {
+        let conflict = format!("its offset in orders-eu-0 {OFFSET_CONFLICT}");
+        for (finding, cause, is_kept) in [
+            (
+                Loss.finding("group g", conflict),
+                FindingCause::OffsetConflict,
+                true,
+            ),
+            (
+                Waiting.finding("topic orders-eu", COMPACTED),
+                FindingCause::Compaction,
+                true,
+            ),
+            (
+                Refused.finding("topic orders-eu", "a client"),
+                FindingCause::Other,
+                true,
+            ),
+            (
+                Loss.finding("topic orders-eu", "starts late"),
+                FindingCause::Other,
+                false,
+            ),
+        ] {
+            for finding in variants(finding.with_cause(cause, "orders-eu", None)) {
+                let kept = ["orders", "orders-eu"]
+                    .map(|topic| finding.outlasts_refresh(&[topic.into()].into()));
+                assert_eq!(kept, [false, is_kept], "{finding:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_kind_of_a_newer_release_blocks() {
+        let finding = Finding {
+            kind: 99,
+            ..Finding::default()
+        };
+        assert!(finding.outlasts_refresh(&["orders".into()].into()));
+        assert_eq!(kinds(|link, _, _| link.findings.push(finding)), [Blocked]);
+    }
+
     #[test]
     fn a_finding_keeps_its_kind() {
         for kind in [Waiting, Refused, Unknown, Blocked, Loss] {
-            assert_eq!(
-                kinds(|link, _, _| link.findings.push(kind.finding("group g", "why"))),
-                [kind]
-            );
+            for finding in variants(kind.finding("group g", "why")) {
+                assert_eq!(kinds(|link, _, _| link.findings.push(finding)), [kind]);
+            }
         }
         assert_eq!(
             kinds(|link, _, _| link.findings.push(Finding::default())),

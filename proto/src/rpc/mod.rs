@@ -7,6 +7,9 @@
 pub mod backup_completeness;
 pub mod exchange;
 #[doc(hidden)]
+pub mod internal;
+mod legacy_findings;
+#[doc(hidden)]
 pub mod mirror_completeness;
 
 /// The version of the broker-to-broker protocol this build speaks. 2 knows that the metadata group may have been

@@ -17,7 +17,7 @@ use axum::routing::get;
 use http::StatusCode;
 use logd_client_core::error::AdminError;
 use logd_client_core::{ErrorCode, PartitionInfo, TopicInfo};
-use logd_proto::rpc::admin::PartitionName;
+use logd_proto::rpc::internal::admin::PartitionName;
 use serde::Serialize;
 
 use super::{health_without_controller, may_describe_cluster, mirrors};

@@ -4,14 +4,13 @@
 //! asked with DescribeSecurity, which all releases with these services answer.
 
 use super::Services;
-use futures_util::future::join_all;
 use logd_base::config::start::Config;
+use logd_cluster::BrokerQuery;
 use logd_proto::ErrorCode;
-use logd_proto::rpc::admin::{DescribeSecurityRequest, admin_client::AdminClient};
+use logd_proto::rpc::admin::{DescribeSecurityRequest, DescribeSecurityResponse};
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// The port that enables a service.
 #[derive(Clone, Copy, Debug)]
@@ -77,30 +76,34 @@ impl Services {
         if port.is_open(&self.settings.snapshot().config) {
             return Some(running(local));
         }
-        let view = self.cluster.view();
-        let others = view.brokers.values().filter(|broker| broker.id != local);
-        let answers = others.map(|broker| async move {
-            match self.has_port(broker.id, &broker.rpc, port).await {
-                Some(is_open) => is_open.then(|| running(broker.id)),
-                None => Some(Reservation::Unknown { broker: broker.id }),
-            }
-        });
-        let reservations = join_all(answers).await.into_iter().flatten();
+        let request = DescribeSecurityRequest { here: true };
+        let query = BrokerQuery::admin(&self.cluster, REQUEST_TIMEOUT).calling_dead_brokers();
+        let responses =
+            query.others(move |mut client| async move { client.describe_security(request).await });
+        let reservations = responses
+            .await
+            .into_iter()
+            .filter_map(|(broker, response)| {
+                match response
+                    .ok()
+                    .and_then(|response| has_port(broker, response, port))
+                {
+                    Some(is_open) => is_open.then(|| running(broker)),
+                    None => Some(Reservation::Unknown { broker }),
+                }
+            });
         reservations.min_by_key(|found| matches!(found, Reservation::Unknown { .. }))
     }
+}
 
-    /// `None` if the broker does not say.
-    async fn has_port(&self, broker: i32, address: &str, port: ServicePort) -> Option<bool> {
-        let call = Box::pin(async {
-            let channel = self.cluster.peers.connector().open(address).await.ok()?;
-            let mut client =
-                AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            let response = client.describe_security(DescribeSecurityRequest { here: true });
-            response.await.ok()?.into_inner().brokers.pop()
-        });
-        let described = tokio::time::timeout(REQUEST_TIMEOUT, call).await.ok()??;
-        // A broker that is stopping lists no ports at all.
-        let is_valid = described.node_id == broker && !described.ports.is_empty();
-        is_valid.then(|| described.ports.iter().any(|open| open.kind == port.kind()))
-    }
+/// `None` if the broker does not say.
+fn has_port(
+    broker: i32,
+    mut response: DescribeSecurityResponse,
+    port: ServicePort,
+) -> Option<bool> {
+    let described = response.brokers.pop()?;
+    // A broker that is stopping lists no ports at all.
+    let is_valid = described.node_id == broker && !described.ports.is_empty();
+    is_valid.then(|| described.ports.iter().any(|open| open.kind == port.kind()))
 }

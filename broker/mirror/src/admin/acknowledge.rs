@@ -1,11 +1,10 @@
 //! Forgets the losses that an operator has seen.
 
 use super::change::wait_for_leaders;
-use crate::context::{MirrorContext, peer_client};
+use crate::context::MirrorContext;
 use crate::losses::{TopicLosses, describe_loss};
-use logd_cluster::{MirrorLoss, MirrorState};
-use logd_proto::rpc::mirror::{AcknowledgeLossesRequest, Finding, TopicSelection};
-use logd_service::{call_peer, live_peers};
+use logd_cluster::{MirrorLoss, MirrorState, QueryError};
+use logd_proto::rpc::internal::mirror::{AcknowledgeLossesRequest, Finding, TopicSelection};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tonic::Status;
@@ -48,15 +47,19 @@ pub async fn acknowledge(
         }
     }
     if !is_local {
-        for broker in live_peers(&context.cluster) {
-            let request = AcknowledgeLossesRequest {
-                selection: Some(selection.clone()),
-                local: true,
-            };
-            let call =
-                |channel| async move { peer_client(channel).acknowledge_losses(request).await };
-            let response = call_peer(&context.cluster, &broker, PEER_TIMEOUT, call).await;
-            forgotten.extend(response.map_err(Status::unavailable)?.losses);
+        let request = AcknowledgeLossesRequest {
+            selection: Some(selection.clone()),
+            local: true,
+        };
+        let responses = context
+            .query(PEER_TIMEOUT)
+            .others(|mut client| async move { client.acknowledge_losses(request).await });
+        for (node, response) in responses.await {
+            match response {
+                Ok(response) => forgotten.extend(response.losses),
+                Err(QueryError::Dead) => {}
+                Err(error) => return Err(Status::unavailable(error.of_broker(node).to_string())),
+            }
         }
         wait_for_leaders(context, &link.name).await;
     }

@@ -12,7 +12,7 @@ use logd_client_core::error::AdminError;
 use logd_client_core::{Admin, ErrorCode, OffsetAt, raw};
 use logd_cluster::LinkOptions;
 use logd_proto::record_batch::batches;
-use logd_proto::rpc::mirror::{CheckResponse, Finding};
+use logd_proto::rpc::internal::mirror::{CheckResponse, Finding};
 use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;

@@ -6,16 +6,15 @@ mod check;
 mod refresh;
 mod verify;
 
-use crate::context::{MirrorContext, check_name, find_link, peer_client};
+use crate::context::{MirrorContext, check_name, find_link};
 use crate::filter::LinkFilter;
 use crate::status::{cluster_status, local_status};
-use futures_util::future::join_all;
-use logd_cluster::{FeatureLevel, LinkOptions, MirrorCommand, MirrorLink};
+use logd_cluster::{FeatureLevel, LinkOptions, MirrorCommand, MirrorLink, QueryError};
 use logd_proto::collect::CollectBTree;
-use logd_proto::rpc::mirror::mirror_server::Mirror;
-use logd_proto::rpc::mirror::{self as api, LinkSpec, SourceCluster};
+use logd_proto::rpc::internal::mirror::mirror_server::Mirror;
+use logd_proto::rpc::internal::mirror::{self as api, LinkSpec, SourceCluster};
+use logd_service::OperatorAuthorizer;
 use logd_service::OperatorPermission::{self, Alter, Describe};
-use logd_service::{OperatorAuthorizer, call_peer, live_peers};
 use refresh::StatusRefresh;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -96,20 +95,23 @@ async fn selected_topics(
 
 /// Why other brokers do not reach the same source.
 async fn probe_peers(context: &MirrorContext, spec: &LinkSpec, cluster_id: &str) -> Vec<String> {
-    let calls = live_peers(&context.cluster)
+    let request = spec.clone();
+    let responses = context
+        .query(PROBE_TIMEOUT)
+        .others(|mut client| async move { client.probe(request).await });
+    let failures = responses
+        .await
         .into_iter()
-        .map(|broker| async move {
-            let call = |channel| async move { peer_client(channel).probe(spec.clone()).await };
-            match call_peer(&context.cluster, &broker, PROBE_TIMEOUT, call).await {
-                Ok(found) if found.cluster_id == cluster_id => None,
-                Ok(_) => Some(format!(
-                    "broker {}: its {}.properties leads to another cluster",
-                    broker.id, spec.name
-                )),
-                Err(error) => Some(error),
-            }
+        .filter_map(|(node, response)| match response {
+            Ok(found) if found.cluster_id == cluster_id => None,
+            Ok(_) => Some(format!(
+                "broker {node}: its {}.properties leads to another cluster",
+                spec.name
+            )),
+            Err(QueryError::Dead) => None,
+            Err(error) => Some(error.of_broker(node).to_string()),
         });
-    join_all(calls).await.into_iter().flatten().collect()
+    failures.collect()
 }
 
 #[tonic::async_trait]

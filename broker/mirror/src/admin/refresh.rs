@@ -3,17 +3,17 @@
 use crate::context::{MirrorContext, find_link};
 use crate::error::{MirrorError, Result};
 use crate::filter::LinkFilter;
-use crate::losses::is_about_compaction;
 use crate::source::{Source, SourceTopics};
 use crate::status::link_status;
 use crate::sync::{
-    OFFSET_CONFLICT, OffsetSync, TopicSync, absence, missing_prefixes, source_ends,
-    stranded_records,
+    OffsetSync, TopicSync, absence, missing_prefixes, source_ends, stranded_records,
 };
 use futures_util::future::join_all;
 use logd_cluster::MirrorState;
 use logd_proto::collect::CollectBTree;
-use logd_proto::rpc::mirror::{LinkStatus, PartitionStatus, TopicState, TopicStatus};
+use logd_proto::rpc::internal::mirror::{
+    FindingCause, LinkStatus, PartitionStatus, TopicState, TopicStatus,
+};
 use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, obstacles, topic_obstacles};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -49,24 +49,18 @@ impl StatusRefresh<'_> {
                 topic.set_state(TopicState::Mirroring);
             }
         }
-        status.findings.retain(|finding| {
-            if finding.message.ends_with(OFFSET_CONFLICT) {
-                return self
-                    .topics
-                    .iter()
-                    .any(|topic| finding.message.contains(&format!(" in {topic}-")));
-            }
-            Obstacle::of_finding(finding).is_some_and(|obstacle| {
-                (obstacle.kind == ObstacleKind::Refused || is_about_compaction(finding))
-                    && obstacle
-                        .topic()
-                        .is_some_and(|topic| self.topics.contains(topic))
-            })
-        });
-        // Below feature level 15, a broker that did not respond may be the only one that knows of a loss.
         status
-            .errors
-            .retain(|error| !self.context.stores_losses() && error.starts_with("broker "));
+            .findings
+            .retain(|finding| finding.outlasts_refresh(&self.topics));
+        // Only the controller knows of offset conflicts. Below feature level 15, any broker may be the only one to know of a loss.
+        let controller = self.context.cluster.metadata.controller_id();
+        let needed = status
+            .unreported_brokers
+            .iter()
+            .filter(|node| !self.context.stores_losses() || Some(**node) == controller);
+        status.errors = needed
+            .map(|node| format!("broker {node}: its status is unknown"))
+            .collect();
         Ok(LinkStatus {
             groups: Vec::new(),
             offsets_age_ms: Some(0),
@@ -118,9 +112,12 @@ impl StatusRefresh<'_> {
                 }
                 for (topic, partition) in open.keys() {
                     let why = format!("an open transaction in partition {partition} has not ended");
-                    status
-                        .findings
-                        .push(ObstacleKind::Waiting.finding(format!("topic {topic}"), why));
+                    let finding = ObstacleKind::Waiting.finding(format!("topic {topic}"), why);
+                    status.findings.push(finding.with_cause(
+                        FindingCause::OpenTransaction,
+                        topic,
+                        Some(*partition),
+                    ));
                 }
                 return Ok(status);
             }

@@ -7,7 +7,7 @@ mod settings;
 mod topics;
 
 pub use bounds::{missing_prefixes, source_ends, stranded_records};
-pub use offsets::{OFFSET_CONFLICT, OffsetSync, is_share_group, local_positions};
+pub use offsets::{OffsetSync, is_share_group, local_positions};
 pub use topics::{TopicSync, absence, finding};
 
 use crate::context::MirrorContext;
@@ -15,6 +15,7 @@ use crate::error::MirrorError;
 use crate::link::Link;
 use crate::status::link_status;
 use logd_cluster::{ClusterState, MirrorState};
+use logd_proto::rpc::internal::mirror::FindingCause;
 use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,16 +103,17 @@ async fn sync_offsets(context: &MirrorContext, link: &Link) {
             Err(error) => {
                 let report = &mut *link.offset_report.lock();
                 report.error = Some(error.to_string());
+                report
+                    .findings
+                    .retain(|finding| finding.cause() == FindingCause::OffsetConflict);
                 // Otherwise these groups would still look ready to move.
                 let unmoved = report.groups.iter().filter(|group| !group.is_active_here);
-                report.findings = unmoved
-                    .map(|group| {
-                        ObstacleKind::Unknown.finding(
-                            format!("group {}", group.name),
-                            "the last copy of the offsets failed",
-                        )
-                    })
-                    .collect();
+                report.findings.extend(unmoved.map(|group| {
+                    ObstacleKind::Unknown.finding(
+                        format!("group {}", group.name),
+                        "the last copy of the offsets failed",
+                    )
+                }));
             }
         }
         sleep(PAUSE_MIN).await;

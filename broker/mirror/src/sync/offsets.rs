@@ -11,8 +11,10 @@ use futures_util::future::join_all;
 use logd_client_core::{CommittedOffset, ErrorCode, TypedGroupListing, raw};
 use logd_cluster::{COPIED_OFFSET_EPOCH, ClusterState};
 use logd_proto::collect::CollectBTree;
-use logd_proto::rpc::mirror::{GroupStatus, TopicState, TopicStatus};
-use logd_proto::rpc::mirror_completeness::ObstacleKind;
+use logd_proto::rpc::internal::mirror::{
+    Finding, FindingCause, GroupStatus, TopicState, TopicStatus,
+};
+use logd_proto::rpc::mirror_completeness::{OFFSET_CONFLICT, ObstacleKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -21,9 +23,6 @@ const CONCURRENT_GROUPS: usize = 16;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 const OFFSET_AHEAD: &str = "is ahead of the source: reset it with `logctl group seek` or, if it has moved, take it out of --groups";
-
-/// Only the controller's memory shows this.
-pub const OFFSET_CONFLICT: &str = "changed on the source after the group committed here: set it with `logctl group seek`, or delete the group here to copy it again";
 
 /// Unchanged offsets are committed again, or they would expire here while their group is alive on the source.
 const RECOMMIT_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -128,21 +127,32 @@ struct GroupMemory {
 struct GroupReport {
     status: GroupStatus,
     has_offsets: bool,
-    /// The worst one.
-    obstacle: Option<(ObstacleKind, String)>,
+    findings: Vec<Finding>,
 }
 
 impl GroupReport {
     fn add(&mut self, kind: ObstacleKind, at: &CommittedOffset, why: &str) {
-        if self
-            .obstacle
-            .as_ref()
-            .is_none_or(|(known, _)| *known < kind)
-        {
-            self.obstacle = Some((
-                kind,
-                format!("its offset in {}-{} {why}", at.topic, at.partition),
-            ));
+        self.add_with_cause(kind, FindingCause::Other, at, why);
+    }
+
+    /// Keeps one example of each kind. A conflict blocks only its own topic, so each topic keeps one.
+    fn add_with_cause(
+        &mut self,
+        kind: ObstacleKind,
+        cause: FindingCause,
+        at: &CommittedOffset,
+        why: &str,
+    ) {
+        let message = format!("its offset in {}-{} {why}", at.topic, at.partition);
+        let new = kind
+            .finding(format!("group {}", self.status.name), message)
+            .with_cause(cause, &at.topic, Some(at.partition));
+        let is_alike = |known: &Finding| {
+            (known.kind, known.cause) == (new.kind, new.cause)
+                && (cause != FindingCause::OffsetConflict || known.topic == new.topic)
+        };
+        if !self.findings.iter().any(is_alike) {
+            self.findings.push(new);
         }
     }
 }
@@ -213,19 +223,15 @@ impl OffsetSync {
                 GroupReport {
                     status,
                     has_offsets,
-                    obstacle,
+                    findings,
                 },
                 memory,
             ) in join_all(copies).await
             {
                 has_failed |= !status.error.is_empty();
                 self.0.insert(status.name.clone(), memory);
-                if has_offsets || obstacle.is_some() || !status.error.is_empty() {
-                    report
-                        .findings
-                        .extend(obstacle.map(|(kind, why)| {
-                            kind.finding(format!("group {}", status.name), why)
-                        }));
+                if has_offsets || !findings.is_empty() || !status.error.is_empty() {
+                    report.findings.extend(findings);
                     report.groups.push(status);
                 }
             }
@@ -458,7 +464,12 @@ impl GroupCopier<'_> {
                             && !is_promoted
                             && position != Some(offset) =>
                     {
-                        report.add(ObstacleKind::Loss, source, OFFSET_CONFLICT)
+                        report.add_with_cause(
+                            ObstacleKind::Loss,
+                            FindingCause::OffsetConflict,
+                            source,
+                            OFFSET_CONFLICT,
+                        )
                     }
                     OffsetAction::Keep => {}
                     OffsetAction::Undecided => report.add(ObstacleKind::Loss, source, OFFSET_AHEAD),

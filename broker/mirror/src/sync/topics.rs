@@ -14,7 +14,7 @@ use logd_cluster::{
     ClusterState, LinkOptions, MirrorCommand, MirrorLink, MirrorState, MirrorTopic, NewPartitions,
     NewTopic, Topic, TopicId, TopicRecord,
 };
-use logd_proto::rpc::mirror::Finding;
+use logd_proto::rpc::internal::mirror::{Finding, FindingKind};
 use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use logd_service::now_ms;
 use std::time::Duration;
@@ -29,10 +29,16 @@ const SOURCE_EPOCH_MAX: i32 = 1 << 30;
 const GROW_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub fn finding(is_blocker: bool, subject: impl ToString, message: impl ToString) -> Finding {
+    let kind = match is_blocker {
+        true => FindingKind::Blocked,
+        false => FindingKind::Note,
+    };
     Finding {
         is_blocker,
         subject: subject.to_string(),
         message: message.to_string(),
+        kind: kind.into(),
+        ..Finding::default()
     }
 }
 

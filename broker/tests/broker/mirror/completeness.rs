@@ -197,3 +197,48 @@ async fn retention_applies_only_after_the_promotion() {
     }
     assert_eq!(offset_at(&target.broker, "t", EARLIEST).await, 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offset_conflict_blocks_exactly_its_topics() {
+    let source = source_with(&["t", "t-eu", "t-us"], &[]).await;
+    let target = linked(&source, "0").await;
+    let commit = async |broker: &Member, offset| {
+        let offsets = ["t-eu", "t-us"].map(|topic| logd_client::CommittedOffset {
+            topic: topic.into(),
+            partition: 0,
+            offset,
+            metadata: String::new(),
+        });
+        admin(broker)
+            .set_group_offsets("g", &offsets)
+            .await
+            .expect("a commit");
+    };
+    for topic in ["t", "t-eu", "t-us"] {
+        target.until_end(topic, 5).await;
+    }
+    commit(&target.broker, 4).await;
+    commit(&source, 1).await;
+    target
+        .until_link("both sides' commits", |link| {
+            link.groups.iter().any(|group| group.ahead_records == 6)
+        })
+        .await;
+    // The round that reported this may have begun before the topics existed, so the source keeps changing.
+    let mut offsets = [2, 1].into_iter().cycle();
+    let conflicts = async || {
+        commit(&source, offsets.next().expect("endless")).await;
+        target.until_link("a status", |_| true).await.findings
+    };
+    until_seen("the conflicts", conflicts, |all| {
+        all.iter()
+            .filter(|f| f.cause() == FindingCause::OffsetConflict)
+            .count()
+            == 2
+    })
+    .await;
+    for topic in ["t-eu", "t-us"] {
+        assert_refused(&target, Action::Prepare, &[topic], "changed on the source").await;
+    }
+    target.change(Action::Promote, &["t"]).await;
+}

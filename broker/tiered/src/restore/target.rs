@@ -4,8 +4,8 @@ use super::source::cluster_topics;
 use crate::context::TieredContext;
 use logd_base::access::Principal;
 use logd_base::config::start::Acls;
-use logd_cluster::{FeatureLevel, ReplacedResources, TopicId};
-use logd_proto::rpc::backup as api;
+use logd_cluster::{FeatureLevel, QueryError, ReplacedResources, TopicId};
+use logd_proto::rpc::internal::backup as api;
 use std::collections::HashMap;
 use tonic::Status;
 
@@ -39,13 +39,17 @@ pub async fn check_new_cluster(
         Status::failed_precondition(format!("cannot restore over resources.file: {why}. Or start with empty data directories, and add that setting afterwards"))
     })?;
     let mut led = led_partitions(context);
-    for broker in logd_service::live_peers(&context.cluster) {
-        let call = context.call(&broker, |mut client| async move {
-            client
-                .list_led_partitions(api::ListLedPartitionsRequest {})
-                .await
-        });
-        led.extend(call.await?.partitions);
+    let responses = context.query().others(|mut client| async move {
+        client
+            .list_led_partitions(api::ListLedPartitionsRequest {})
+            .await
+    });
+    for (node, response) in responses.await {
+        match response {
+            Ok(response) => led.extend(response.partitions),
+            Err(QueryError::Dead) => {}
+            Err(error) => return Err(Status::unavailable(error.of_broker(node).to_string())),
+        }
     }
     let ends: HashMap<_, _> = led
         .into_iter()

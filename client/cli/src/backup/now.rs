@@ -90,15 +90,12 @@ impl PendingUploads {
             None if status.response.metadata.is_none() => {
                 Some("the controller did not respond".to_owned())
             }
-            None => status
-                .response
-                .errors
-                .iter()
-                .chain([&self.bucket_error])
-                .find(|error| {
-                    !error.is_empty() && ProblemKind::of_error(error) == ProblemKind::Failing
-                })
-                .cloned(),
+            None => {
+                let errors = status.response.classified_errors().into_iter();
+                let mut failures = errors.filter(|e| e.problem_kind() == ProblemKind::Failing);
+                let of_bucket = Some(self.bucket_error.clone()).filter(|error| !error.is_empty());
+                failures.next().map(|error| error.message).or(of_bucket)
+            }
         }
     }
 
@@ -205,7 +202,7 @@ pub(super) async fn upload(
 
 #[cfg(test)]
 mod tests {
-    use logd_proto::rpc::backup as api;
+    use logd_proto::rpc::internal::backup as api;
 
     use super::*;
 

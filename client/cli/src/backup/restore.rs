@@ -8,8 +8,7 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, count, escaped, json_fields};
 use logd_client_tools::inspect::times;
-use logd_proto::rpc::backup as api;
-use logd_proto::rpc::backup_completeness::DATA_LOSS;
+use logd_proto::rpc::internal::backup as api;
 use serde::{Serialize, Serializer};
 use tonic::Code;
 
@@ -247,13 +246,14 @@ async fn wait(
         let existing = uploaded.chain(&status.excluded_topics).collect();
         match names.difference(&existing).min() {
             None => {
-                let is_own_loss = |error: &&String| {
-                    let topic = error
-                        .strip_prefix(DATA_LOSS)
-                        .and_then(|loss| loss.split_once('/'));
-                    topic.is_some_and(|(topic, _)| names.contains(&topic.to_owned()))
+                let is_own_loss = |error: &api::StatusError| {
+                    error.kind() == api::ErrorKind::Loss && names.contains(&error.topic)
                 };
-                let losses = status.errors.iter().filter(is_own_loss).cloned();
+                let losses = status
+                    .classified_errors()
+                    .into_iter()
+                    .filter(is_own_loss)
+                    .map(|loss| loss.message);
                 Ok(Step::Over(losses.chain(errors(&status.restores)).collect()))
             }
             Some(name) if has_started => Err(Failure::new(

@@ -3,8 +3,8 @@
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, json_fields};
-use logd_proto::rpc::backup as api;
-use logd_proto::rpc::backup_completeness::{DATA_LOSS, Problem};
+use logd_proto::rpc::backup_completeness::{DATA_LOSS, Problem, ProblemKind};
+use logd_proto::rpc::internal::backup as api;
 use serde::{Serialize, Serializer};
 
 use super::partition::{RemotePartition, table_by_partition, table_by_topic};
@@ -94,14 +94,17 @@ impl Shown for BackupStatus {
             let progress = restore::progress(std::slice::from_ref(topic));
             row("restoring", format!("{}: {progress}", topic.topic));
         }
-        for error in &response.errors {
-            match error.strip_prefix(DATA_LOSS) {
-                Some(loss) => row("data loss", loss.to_owned()),
-                None => row("error", error.clone()),
+        for error in response.classified_errors() {
+            match error.problem_kind() {
+                ProblemKind::Loss => row(
+                    "data loss",
+                    error.message.trim_start_matches(DATA_LOSS).to_owned(),
+                ),
+                _ => row("error", error.message),
             }
         }
         let complete = match self.problems.iter().find(|p| p.affects_backup()) {
-            Some(problem) if problem.message.starts_with(DATA_LOSS) => {
+            Some(problem) if problem.kind == ProblemKind::Loss => {
                 "no, until `logctl backup acknowledge`".to_owned()
             }
             Some(problem) => format!("no: {}", problem.message),

@@ -7,8 +7,8 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, escaped};
 use logctl_common::signals::Signals;
-use logd_proto::rpc::backup as api;
 use logd_proto::rpc::backup_completeness::UploadState;
+use logd_proto::rpc::internal::backup as api;
 use logd_proto::topic_names::is_internal_topic;
 use serde::Serialize;
 

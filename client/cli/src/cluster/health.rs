@@ -10,7 +10,7 @@ use logctl_common::args::PartitionName;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, count, joined};
-use logd_proto::rpc::admin as api;
+use logd_proto::rpc::internal::admin as api;
 use serde::Serialize;
 
 use crate::backup::health::RemoteHealth;
@@ -58,12 +58,21 @@ struct Failed {
     why: String,
 }
 
+/// A live broker that is starting, or did not respond.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct UnreportedBroker {
+    node: i32,
+    reason: String,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Health {
     healthy: bool,
     metadata_leaderless: bool,
     metadata_voters_missing: u32,
     dead_brokers: Vec<i32>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unreported_brokers: Vec<UnreportedBroker>,
     /// Includes the full ones.
     slow_disks: Vec<i32>,
     #[serde(flatten)]
@@ -109,11 +118,19 @@ impl From<api::HealthResponse> for Health {
             node: failed.node_id,
             why: failed.why,
         });
+        let unreported = told
+            .unreported_brokers
+            .into_iter()
+            .map(|broker| UnreportedBroker {
+                node: broker.node_id,
+                reason: broker.reason,
+            });
         Health {
             healthy: told.healthy,
             metadata_leaderless: told.metadata_leaderless,
             metadata_voters_missing: told.metadata_voters_missing,
             dead_brokers: told.dead_brokers,
+            unreported_brokers: unreported.collect(),
             slow_disks: told.slow_disks,
             disk_alarms: DiskAlarms::default(),
             leaderless: named(told.leaderless),
@@ -142,6 +159,7 @@ impl Health {
         if !self.dead_brokers.is_empty() {
             words.push(format!("dead brokers {}", joined(&self.dead_brokers)));
         }
+        words.extend(self.unreported());
         words.extend(self.disk_problems());
         for (names, what) in kinds {
             if !names.is_empty() {
@@ -164,6 +182,12 @@ impl Health {
             true => "healthy".to_owned(),
             false => format!("unhealthy: {}", words.join(", ")),
         }
+    }
+
+    fn unreported(&self) -> impl Iterator<Item = String> {
+        self.unreported_brokers
+            .iter()
+            .map(|broker| format!("broker {}: {}", broker.node, broker.reason))
     }
 
     fn disk_problems(&self) -> impl Iterator<Item = String> {
@@ -236,11 +260,9 @@ impl Shown for Health {
             table.row([check.to_owned(), state.to_owned(), detail]);
         };
         let dead = &self.dead_brokers;
-        let detail = match dead.is_empty() {
-            true => String::new(),
-            false => format!("dead: {}", joined(dead)),
-        };
-        row("brokers", !dead.is_empty(), detail);
+        let dead = (!dead.is_empty()).then(|| format!("dead: {}", joined(dead)));
+        let problems: Vec<_> = dead.into_iter().chain(self.unreported()).collect();
+        row("brokers", !problems.is_empty(), problems.join("; "));
         if self.slow_disks.is_empty() {
             row("disks", false, String::new());
         }
@@ -325,7 +347,7 @@ async fn look(context: &Context, operator: &mut Operator) -> Result<Health, Fail
             .retain(|copy| !health.dead_brokers.contains(&copy.node));
     }
     if !health.healthy {
-        health.failovers = failover::list(operator, None).await;
+        health.failovers = failover::list(operator, None).await.replicas;
     }
     health.disk_alarms = disk_alarms::fetch(context, operator, &health.slow_disks).await;
     health.placement = placement::fetch(operator).await;
@@ -411,6 +433,7 @@ mod tests {
             metadata_leaderless: false,
             metadata_voters_missing: 0,
             dead_brokers: vec![],
+            unreported_brokers: vec![],
             slow_disks: vec![],
             disk_alarms: DiskAlarms::default(),
             leaderless: vec![],
@@ -433,6 +456,7 @@ mod tests {
                 partition: 3,
                 node_id: 1,
                 why: api::FailedReplica::STALLED.into(),
+                stalled: Some(true),
             }],
             ..api::HealthResponse::default()
         });

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use logctl_common::output::{count, joined};
-use logd_proto::rpc::admin as api;
+use logd_proto::rpc::internal::admin as api;
 use serde::Serialize;
 
 use super::facts::{Cluster, Facts, Peer};
@@ -137,6 +137,8 @@ fn brokers(facts: &Facts) -> Finding {
     {
         found.push(format!("dead: {}", joined(&health.dead_brokers)));
     }
+    let unreported = health.iter().flat_map(|health| &health.unreported_brokers);
+    found.extend(unreported.map(ToString::to_string));
     match (facts.kafka(), found.is_empty()) {
         (None, true) => Finding::unknown("brokers", "not a Kafka listener"),
         _ => {

@@ -6,7 +6,7 @@ use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, escaped, or_dash};
-use logd_proto::rpc::mirror as api;
+use logd_proto::rpc::internal::mirror as api;
 use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, obstacles};
 use serde::{Serialize, Serializer};
 use tonic::Code;

@@ -11,7 +11,7 @@ use logctl_common::args::{self, PartitionName};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, joined, or_dash};
-use logd_proto::rpc::admin as api;
+use logd_proto::rpc::internal::admin as api;
 use serde::Serialize;
 
 use crate::failover;
@@ -192,7 +192,9 @@ pub(super) async fn recover(
         from: options.from,
         dry_run: options.dry_run,
     };
-    let failovers = failover::list(operator, Some(&name.topic)).await;
+    let failovers = failover::list(operator, Some(&name.topic))
+        .await
+        .warn_if_partial(context.out);
     let what = format!("recovery of {name}");
     let asked = operator.ask(&what, |mut client| async move {
         client.recover_partition(wanted).await

@@ -389,7 +389,7 @@ async fn failovers(context: &Context, info: &TopicInfo) -> Vec<FailoverReplica> 
     let mut operator = Operator::new(context, Rpc::default());
     let listed = failover::list(&mut operator, Some(&info.name));
     let listed = tokio::time::timeout(FAILOVERS_WAIT, listed).await;
-    listed.unwrap_or_default()
+    listed.unwrap_or_default().warn_if_partial(context.out)
 }
 
 /// Asks the admin API only if the topic is tiered or backed up.

@@ -223,7 +223,7 @@ pub struct RestoreWithOptionsRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRestorePointsRequest {
-    /// As in RestoreRequest. Without a topic, the points are those of the cluster's metadata.
+    /// As in RestoreRequest. Without a topic, the points are the uploads of the metadata and of all partitions.
     #[prost(string, tag = "1")]
     pub from: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -250,7 +250,7 @@ pub struct ListRestorePointsResponse {
 pub struct RestorePoint {
     #[prost(int64, tag = "1")]
     pub time_ms: i64,
-    /// Absent for the metadata, which has no offsets.
+    /// Absent for a point of the whole cluster, which has no offsets, and the size of the metadata.
     #[prost(int32, optional, tag = "2")]
     pub partition: ::core::option::Option<i32>,
     #[prost(int64, tag = "3")]
@@ -472,6 +472,7 @@ pub mod backup_client {
         }
         /// Downloads a part of what a restore of one partition would read, and compares its checksums. Needs Alter.
         /// The leader uploads damaged records again if it still has them. UNAVAILABLE if the bucket fails.
+        /// The first call for a partition 0 also checks the metadata, and a call without a topic checks nothing else.
         pub async fn verify(
             &mut self,
             request: impl tonic::IntoRequest<super::VerifyRequest>,
@@ -728,6 +729,7 @@ pub mod backup_server {
         }
         /// Downloads a part of what a restore of one partition would read, and compares its checksums. Needs Alter.
         /// The leader uploads damaged records again if it still has them. UNAVAILABLE if the bucket fails.
+        /// The first call for a partition 0 also checks the metadata, and a call without a topic checks nothing else.
         async fn verify(
             &self,
             request: tonic::Request<super::VerifyRequest>,

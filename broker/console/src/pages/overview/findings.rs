@@ -1,6 +1,6 @@
 //! Why the cluster is unhealthy and what to run: the checks of `logctl cluster health`, the most severe first.
 
-use logd_proto::rpc::admin::{FailoverReplica, HealthResponse, PartitionName};
+use logd_proto::rpc::internal::admin::{FailoverReplica, HealthResponse, PartitionName};
 use serde::Serialize;
 
 use crate::Viewer;
@@ -101,6 +101,19 @@ fn findings(
             dead_brokers(&health.dead_brokers),
             "Check the process and the network. Do not stop another broker meanwhile.".into(),
             Command::new("node describe").arg(first),
+        );
+    }
+    if let Some(first) = health.unreported_brokers.first() {
+        add(
+            format!(
+                "No report from {}",
+                count(health.unreported_brokers.len(), "broker")
+            ),
+            format!(
+                "Failed replicas may be missing here: {}.",
+                first_few(&health.unreported_brokers, ToString::to_string)
+            ),
+            Command::new("node describe").arg(first.node_id),
         );
     }
     if health.metadata_leaderless {
@@ -211,7 +224,7 @@ fn findings(
 
 #[cfg(test)]
 mod tests {
-    use logd_proto::rpc::admin::FailedReplica;
+    use logd_proto::rpc::internal::admin::FailedReplica;
 
     use super::*;
 
@@ -227,6 +240,7 @@ mod tests {
     fn every_failed_check_has_a_finding() {
         assert!(findings(&HealthResponse::default(), &[], &[]).is_empty());
         let health = HealthResponse {
+            unreported_brokers: Vec::new(),
             healthy: false,
             under_replicated: partitions(7),
             leaderless: partitions(1),

@@ -1,0 +1,105 @@
+//! A broker that sends heartbeats and answers no query is named by every status command.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::broker::Broker;
+use crate::cluster::free_base_port;
+use crate::ended::Ended;
+use crate::objects::until;
+
+/// Heartbeats keep their connections, while each query opens a new one.
+async fn relay(listener: TcpListener, target: String, withholds: Arc<AtomicBool>) {
+    while let Ok((mut client, _)) = listener.accept().await {
+        let (target, withholds) = (target.clone(), withholds.load(Ordering::SeqCst));
+        tokio::spawn(async move {
+            if withholds {
+                return tokio::io::copy(&mut client, &mut tokio::io::sink())
+                    .await
+                    .map(drop);
+            }
+            let mut server = TcpStream::connect(target).await?;
+            client.set_nodelay(true).and(server.set_nodelay(true))?;
+            tokio::io::copy_bidirectional(&mut client, &mut server)
+                .await
+                .map(drop)
+        });
+    }
+}
+
+#[test]
+fn no_status_command_overlooks_a_live_broker_that_does_not_respond() {
+    let (folder, source) = (tempfile::tempdir().expect("a folder"), Broker::start());
+    let path = folder.path().to_str().expect("UTF-8");
+    std::fs::write(
+        format!("{path}/old.properties"),
+        format!("bootstrap.servers={}", source.addr),
+    )
+    .expect("a file");
+    let url = format!("file://{path}");
+    let shared = [("remote.url", url.as_str()), ("mirror.config_dir", path)];
+    let first = Broker::with(&shared);
+    let seed = first
+        .node
+        .as_ref()
+        .expect("it runs")
+        .bound()
+        .rpc
+        .to_string();
+    let listener = source
+        .runtime
+        .block_on(TcpListener::bind("127.0.0.1:0"))
+        .expect("a port");
+    let advertised = listener.local_addr().expect("an address").to_string();
+    let (rpc, withholds) = (
+        format!("127.0.0.1:{}", free_base_port()),
+        Arc::new(AtomicBool::new(false)),
+    );
+    source
+        .runtime
+        .spawn(relay(listener, rpc.clone(), withholds.clone()));
+    let own = [
+        ("node.seeds", seed.as_str()),
+        ("rpc.addr", &rpc),
+        ("rpc.advertise", &advertised),
+    ];
+    let _second = Broker::with(&[&shared[..], &own].concat());
+    let run = |line: &str| first.run(&Vec::from_iter(line.split(' ').chain(["--rpc", &seed])));
+    until("the link exists", || {
+        run("mirror create old").code == Some(0)
+    });
+
+    let silence = "broker 2: no response";
+    let mut pending = vec![
+        ("cluster health", 6, silence),
+        ("doctor", 6, silence),
+        ("backup status", 0, "no: broker 2: no response"),
+        ("mirror status", 0, "no: link: broker 2: no response"),
+        ("partition list -o json", 0, "\"silent\":[2]"),
+        ("security check -o json", 6, "\"silent\":[2]"),
+    ];
+    // Under load a heartbeat's connection can break too. The broker then counts as dead, and the round is repeated.
+    until("every command names the broker", || {
+        run("cluster health --wait healthy --timeout 3m").code(0);
+        withholds.store(true, Ordering::SeqCst);
+        let results: Vec<Ended> = std::thread::scope(|scope| {
+            let running =
+                Vec::from_iter(pending.iter().map(|(line, ..)| scope.spawn(|| run(line))));
+            running
+                .into_iter()
+                .map(|thread| thread.join().expect("it ends"))
+                .collect()
+        });
+        withholds.store(false, Ordering::SeqCst);
+        let mut results = results.into_iter();
+        pending.retain(|(_, code, text)| {
+            let ended = results.next().expect("a result");
+            eprintln!("{ended:?}");
+            let [out, text] = [&ended.out[..], text].map(|text| text.replace([' ', '\n'], ""));
+            ended.code != Some(*code) || !out.contains(&text)
+        });
+        pending.is_empty()
+    });
+}

@@ -1,0 +1,36 @@
+//! The operator's services, with the fields that were added to released messages. The encoding is the same.
+//!
+//! Brokers and `logctl` use these modules. They are not a stable interface: their messages gain fields.
+
+#![allow(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::all,
+    clippy::pedantic
+)]
+#![allow(
+    clippy::unwrap_used,
+    clippy::arithmetic_side_effects,
+    clippy::indexing_slicing
+)]
+
+pub mod admin {
+    pub use crate::rpc::admin::*;
+    include!("generated/internal/logd.admin.v1.rs");
+}
+
+pub mod backup {
+    pub use crate::rpc::backup::*;
+    include!("generated/internal/logd.backup.v1.rs");
+}
+
+pub mod mirror {
+    pub use crate::rpc::mirror::*;
+    include!("generated/internal/logd.mirror.v1.rs");
+}
+
+impl std::fmt::Display for admin::UnreportedBroker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "broker {}: {}", self.node_id, self.reason)
+    }
+}
