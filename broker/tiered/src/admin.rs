@@ -106,6 +106,26 @@ async fn status(
     }))
 }
 
+/// Returns the damage. The bucket alone cannot show that its newest snapshot is gone, so it takes the controller's status.
+async fn verify_metadata(
+    context: &TieredContext,
+    status: &api::StatusResponse,
+) -> Result<Option<String>> {
+    let uploaded = status
+        .metadata
+        .ok_or_else(|| RemoteError::failed("the controller did not respond"))?;
+    context.directory.check_probe(context.probe()?).await?;
+    let version = (context.cluster.view().generation, uploaded.uploaded_index);
+    match metadata_backup::verify(&context.directory, version).await {
+        Err(error) if error.is_data_loss() => {
+            // Any command makes the controller upload a new snapshot, and this one is always harmless.
+            context.propose(RemoteCommand::EndRestores).await?;
+            Ok(Some(format!("the cluster's metadata: {error}")))
+        }
+        verified => verified.map(|()| None),
+    }
+}
+
 /// Damage to a data object is added to `found`; damage to what leads to it is an error.
 async fn verify(
     context: &TieredContext,
@@ -117,18 +137,6 @@ async fn verify(
 ) -> Result<()> {
     let _turn = context.bulk_reads.acquire().await;
     context.directory.check_probe(context.probe()?).await?;
-    if from == 0 && key.partition == 0 {
-        match metadata_backup::verify(&context.directory).await {
-            Err(error) if error.is_data_loss() => {
-                found
-                    .damaged
-                    .push(format!("the cluster's metadata: {error}"));
-                // Any command makes the controller upload a new snapshot, and this one is always harmless.
-                context.propose(RemoteCommand::EndRestores).await?;
-            }
-            verified => verified?,
-        }
-    }
     let remote = RemotePartition::new(&context.directory, key);
     let catalog = remote.newest_catalog().await?;
     if catalog.as_ref().map(|catalog| catalog.manifest.remote.end) < uploaded_end {
@@ -195,6 +203,14 @@ impl Backup for BackupService {
             partition,
             from_offset,
         } = request.into_inner();
+        let (mut found, mut offsets) = (api::VerifyResponse::default(), Vec::new());
+        if topic.is_empty() {
+            let status = status(context, api::StatusRequest::default(), false).await?;
+            found
+                .damaged
+                .extend(verify_metadata(context, status.get_ref()).await?);
+            return Ok(Response::new(found));
+        }
         let view = context.cluster.view();
         let known = view.topic(&topic).ok_or_else(|| unknown_topic(&topic))?;
         if known.target(partition).is_none() {
@@ -215,6 +231,11 @@ impl Backup for BackupService {
             )
             .await?
             .into_inner();
+            if partition == 0 {
+                found
+                    .damaged
+                    .extend(verify_metadata(context, &leaders).await?);
+            }
             uploaded_end = leaders
                 .partitions
                 .iter()
@@ -227,7 +248,6 @@ impl Backup for BackupService {
                 })
                 .map(|p| p.remote_end);
         }
-        let (mut found, mut offsets) = (api::VerifyResponse::default(), Vec::new());
         match verify(
             context,
             log_key(known.id, partition),
@@ -346,6 +366,12 @@ impl Backup for BackupService {
         let known = losses::of_topic(&view, name);
         if !known.is_empty() {
             context.propose(RemoteCommand::ForgetLosses(known)).await?;
+        }
+        if name.is_empty() && !view.remote.left_behind.is_empty() {
+            let topics = view.remote.left_behind.keys().copied().collect();
+            context
+                .propose(RemoteCommand::ForgetLeftBehind(topics))
+                .await?;
         }
         Ok(Response::new(api::AcknowledgeLossesResponse {
             losses: losses::describe(&view, name),

@@ -1,6 +1,6 @@
 //! The controller's work on the bucket: it pins the URL, backs up the metadata and removes deleted topics.
 
-use crate::bucket::{OWNERS, Provider};
+use crate::bucket::{DELETION_MARKERS, OWNERS, Provider};
 use crate::context::{LocalObjectLookup, TaskState, TieredContext};
 use crate::error::{RemoteError, Result};
 use crate::metadata_backup;
@@ -219,7 +219,7 @@ async fn mark_deleted(context: &TieredContext, topic: TopicId) -> Result<Deletio
             .is_empty(),
     };
     if deletion.has_objects {
-        let markers = directory.join("deleted");
+        let markers = directory.join(DELETION_MARKERS);
         match markers.list().await?.first() {
             Some(marker) => deletion.at_ms = marker.modified_ms,
             None => {

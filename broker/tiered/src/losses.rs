@@ -86,7 +86,7 @@ fn status_error(topic: &str, what: &str) -> StatusError {
     }
 }
 
-/// One for each partition and cause.
+/// One for each partition and cause, and without a name for each topic that a restore left behind.
 pub fn status_errors(state: &ClusterState, name: &str) -> Vec<StatusError> {
     let offsets = |loss: &RemoteLoss| match loss.end {
         i64::MAX => format!("from {} on", loss.start),
@@ -110,10 +110,14 @@ pub fn status_errors(state: &ClusterState, name: &str) -> Vec<StatusError> {
             &format!("{topic}/{partition}: offsets {offsets} {cause}"),
         ))
     };
+    let left_behind = state.remote.left_behind.iter().filter(|_| name.is_empty()).map(|(id, url)| {
+status_error("", &format!("topic {id} was not restored; add it with `logctl topic restore {id} --from {url} --as NAME`"))
+});
     let losses = of_topic(state, name);
     losses
         .chunk_by(|a, b| a.of_same_partition().contains(b))
         .filter_map(line)
+        .chain(left_behind)
         .collect()
 }
 

@@ -41,10 +41,17 @@ pub async fn prune(cluster: &Directory, before_ms: i64, has_forgotten_topics: bo
     cluster.bucket.delete(paths.collect()).await
 }
 
-/// Fails unless the newest snapshot is intact.
-pub async fn verify(cluster: &Directory) -> Result<()> {
+/// Fails unless the newest snapshot is intact, and at least this version: a generation and a log index.
+pub async fn verify(cluster: &Directory, uploaded: (u32, u64)) -> Result<()> {
     let newest = list(cluster).await?.pop();
     let (id, object) = newest.ok_or_else(|| RemoteError::Missing(cluster.path_of(DIRECTORY)))?;
+    if id.version() < uploaded {
+        return Err(RemoteError::Missing(format!(
+            "{} with index {}",
+            cluster.path_of(DIRECTORY),
+            uploaded.1
+        )));
+    }
     read(cluster, id, &object).await.map(drop)
 }
 

@@ -326,3 +326,96 @@ fn a_cluster_restore_replaces_declared_resources_but_no_records() {
     run(&broker, "consume orders -e").code(0).out("a\n");
     run(&broker, "topic restore orders --as copy --dry-run").code(0);
 }
+
+/// The files in all directories of that name, in the order of their paths.
+fn objects(folder: &Path, directory: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    let mut found: Vec<_> = match folder.ends_with(directory) {
+        true => paths.collect(),
+        false => paths.flat_map(|path| objects(&path, directory)).collect(),
+    };
+    found.sort();
+    found
+}
+
+fn remove_snapshots_except(folder: &TempDir, kept: &[PathBuf]) {
+    for path in objects(folder.path(), "metadata") {
+        if !kept.contains(&path) {
+            fs::remove_file(path).expect("a snapshot");
+        }
+    }
+}
+
+#[test]
+fn a_missing_snapshot_of_the_metadata_is_noticed_and_uploaded_again() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let broker = broker_at(&folder, &[]);
+    run(&broker, "backup now --timeout 3m").code(0);
+    for change in [
+        "topic create scratch",
+        "topic create orders -c logd.backup.enable=true",
+    ] {
+        let earlier = objects(folder.path(), "metadata");
+        run(&broker, change).code(0);
+        // An unrelated change of the metadata can replace the snapshot before it is missed.
+        until("the verification fails", || {
+            run(&broker, "backup now --timeout 3m").code(0);
+            remove_snapshots_except(&folder, &earlier);
+            let verified = run(&broker, "backup verify --timeout 3m -o json");
+            verified.code == Some(6) && verified.out.contains("the cluster's metadata")
+        });
+        run(&broker, "backup verify --timeout 3m").code(0);
+    }
+}
+
+#[test]
+fn a_topic_that_a_restore_left_behind_is_a_loss_until_it_is_restored_or_acknowledged() {
+    let (folder, lost) = backed_up_broker();
+    let earlier = objects(folder.path(), "metadata");
+    for topic in ["late", "later", "empty"] {
+        run(
+            &lost,
+            &format!("topic create {topic} -p 1 -c logd.backup.enable=true"),
+        )
+        .code(0);
+    }
+    for topic in ["late", "later"] {
+        lost.run_with(&["produce", topic], "x\n").code(0);
+    }
+    let status = run(&lost, "backup now --timeout 3m -o json").code(0).json();
+    let restore = format!(
+        "cluster restore --timeout 3m --from {}",
+        status["url"].as_str().expect("a URL")
+    );
+    drop(lost);
+    remove_snapshots_except(&folder, &earlier);
+    let errors = |broker: &Broker| -> Vec<String> {
+        let errors = run(broker, "backup status -o json").code(0).json()["errors"].take();
+        serde_json::from_value(errors).expect("texts")
+    };
+
+    // Brokers of the previous release could not store the loss.
+    let held = broker_at(&folder, &[("node.feature_level_max", "15")]);
+    run(&held, &restore)
+        .code(0)
+        .says("not in the backup's metadata");
+    assert!(errors(&held).is_empty());
+    drop(held);
+
+    let broker = broker_at(&folder, &[]);
+    run(&broker, &restore).code(0);
+    let losses = errors(&broker);
+    assert_eq!(losses.len(), 2, "{losses:?}");
+    let remedy = losses[0].split('`').nth(1).expect("a command");
+    run(&broker, remedy.trim_start_matches("logctl ")).code(0);
+    run(&broker, "consume NAME -e").out("x\n");
+    run(&broker, "backup verify --timeout 3m")
+        .code(6)
+        .says(&losses[1]);
+    run(&broker, "backup acknowledge").code(0);
+    run(&broker, "backup verify --timeout 3m").code(0);
+}

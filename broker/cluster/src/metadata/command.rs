@@ -157,6 +157,8 @@ pub enum RemoteCommand {
     RecordLosses(Vec<RemoteLoss>),
     /// An operator has acknowledged them, or their objects are intact again.
     ForgetLosses(Vec<RemoteLoss>),
+    /// An operator does not need these topics, which a restore left in its source.
+    ForgetLeftBehind(Vec<TopicId>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,7 +17,7 @@
 //! | 13 | tiered storage and backup: their settings and commands, and manifests in partitions |
 //! | 14 | mirroring: links, mirror topics and their log entries |
 //! | 15 | logged expiration and compact state of producers; recorded losses of links and backups; S3 host names in use |
-//! | 16 | catch-up that its receiver paces; checks and repairs of replica placement |
+//! | 16 | catch-up that its receiver paces; checks and repairs of replica placement; topics that a restore left behind |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -98,6 +98,9 @@ impl FeatureLevel {
 
     /// Builds below it neither check nor repair the placement of replicas.
     pub const REPLICA_PLACEMENT: Self = Self(16);
+
+    /// Builds below it forget the topics that a cluster restore left in its source.
+    pub const TOPICS_LEFT_BEHIND: Self = Self(16);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);

@@ -21,6 +21,11 @@ impl RemoteCommand {
     pub(super) fn since(&self) -> FeatureLevel {
         let is_extended = match self {
             Self::Restore {
+                cluster: Some(cluster),
+                ..
+            } if !cluster.left_behind.is_empty() => return FeatureLevel::TOPICS_LEFT_BEHIND,
+            Self::ForgetLeftBehind(_) => return FeatureLevel::TOPICS_LEFT_BEHIND,
+            Self::Restore {
                 topics,
                 cluster,
                 losses,
@@ -69,9 +74,17 @@ pub(super) fn apply_remote(state: &mut ClusterState, command: RemoteCommand) -> 
             Err(refusal) => return Answer::Refused(refusal),
         },
         RemoteCommand::Copied { topic, partition } => {
-            if let Some(restore) = Arc::make_mut(&mut state.remote).restores.get_mut(&topic) {
+            let remote = Arc::make_mut(&mut state.remote);
+            if let Some(restore) = remote.restores.get_mut(&topic) {
                 restore.copying.remove(&partition);
+                if restore.copying.is_empty() {
+                    remote.left_behind.remove(&restore.source_topic);
+                }
             }
+        }
+        RemoteCommand::ForgetLeftBehind(topics) => {
+            let left_behind = &mut Arc::make_mut(&mut state.remote).left_behind;
+            left_behind.retain(|topic, _| !topics.contains(topic));
         }
         RemoteCommand::SkipDamaged(topics) => {
             for (id, restore) in &mut Arc::make_mut(&mut state.remote).restores {
@@ -201,6 +214,9 @@ fn restored(
         restore_topic(&mut next, record, restore)?;
     }
     if let Some(cluster) = cluster {
+        Arc::make_mut(&mut next.remote)
+            .left_behind
+            .extend(cluster.left_behind.clone());
         cluster.merge_into(&mut next);
     }
     Ok(next)
@@ -252,6 +268,62 @@ fn restore_topic(
 }
 
 impl ClusterBackup {
+    /// What a cluster has, and a restore of it does not bring. A new field of the state must be classified here.
+    pub fn omissions(source: &ClusterState) -> Vec<String> {
+        let ClusterState {
+            // Restored.
+            groups: _,
+            acls: _,
+            users: _,
+            quotas: _,
+            next_producer_id: _,
+            resources_applied: _,
+            // Restored in part, or not at all.
+            topics,
+            settings,
+            access_keys,
+            mirrors,
+            // The restore reports its losses separately.
+            remote: _,
+            // These describe the source's own brokers and logs.
+            cluster: _,
+            brokers: _,
+            duties: _,
+            witnesses: _,
+            certificates: _,
+            removed: _,
+            failovers: _,
+            features: _,
+            names: _,
+            tombstones: _,
+            last_node_id: _,
+            epochs_used: _,
+            generation: _,
+            applied: _,
+        } = source;
+        let mut omitted = Vec::new();
+        for topic in topics.values().filter(|topic| topic.internal) {
+            omitted.push(match topic.name.as_str() {
+                // Groups are restored, open transactions are aborted, and the index stands for the objects.
+                "__consumer_offsets"
+                | "__share_group_state"
+                | "__transaction_state"
+                | "__object_data" => continue,
+                "__tree" => "the ZooKeeper tree".to_owned(),
+                "__object_index" => "S3 objects".to_owned(),
+                other => format!("the internal topic {other}"),
+            });
+        }
+        for (is_empty, what) in [
+            (settings.each.is_empty(), "settings of single brokers"),
+            (access_keys.is_empty(), "S3 access keys"),
+            (mirrors.by_name.is_empty(), "mirror links"),
+        ] {
+            omitted.extend((!is_empty).then(|| what.to_owned()));
+        }
+        omitted
+    }
+
     /// Omits the settings of single brokers, whose IDs mean nothing in another cluster.
     pub fn of(source: &ClusterState) -> Self {
         let quotas = source.quotas.iter().flat_map(|(entity, limits)| {
@@ -269,6 +341,7 @@ impl ClusterBackup {
             quotas: quotas.collect(),
             next_producer_id: source.next_producer_id,
             replaces: None,
+            left_behind: Default::default(),
         }
     }
 

@@ -21,6 +21,9 @@ pub struct RemoteState {
     /// Not acknowledged yet. Those of deleted topics do not count.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub losses: BTreeSet<RemoteLoss>,
+    /// Topics whose records a cluster restore left in its source, with that source's URL, until they are restored or acknowledged.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub left_behind: BTreeMap<TopicId, String>,
 }
 
 impl RemoteState {
@@ -87,6 +90,9 @@ pub struct ClusterBackup {
     pub next_producer_id: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<ReplacedResources>,
+    /// For [`RemoteState::left_behind`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub left_behind: BTreeMap<TopicId, String>,
 }
 
 /// What `resources.file` has put into a new cluster. A restore removes it, with all ACLs and quotas.

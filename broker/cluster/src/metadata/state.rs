@@ -86,13 +86,13 @@ pub struct ClusterState {
     pub resources_applied: bool,
     /// The feature level that every broker understands. It never falls.
     pub features: FeatureLevel,
-    names: HashMap<String, Uuid>,
+    pub(super) names: HashMap<String, Uuid>,
     /// Deleted topics, with the brokers on whose disks replicas may still lie.
     pub tombstones: BTreeMap<Uuid, BTreeSet<i32>>,
     pub(crate) next_producer_id: i64,
     pub(super) last_node_id: i32,
     /// The highest leader epoch of all topics that were deleted.
-    epochs_used: i32,
+    pub(super) epochs_used: i32,
     /// How often the metadata itself was recovered by force.
     pub generation: u32,
     /// The index of the last entry of the metadata log that is applied here. Not part of the state

@@ -17,6 +17,9 @@ use std::sync::Arc;
 /// The directory of the controllers' tokens.
 pub(crate) const OWNERS: &str = "owner";
 
+/// In the directory of a deleted topic.
+pub(crate) const DELETION_MARKERS: &str = "deleted";
+
 /// The text of a blocked probe. Its first byte counts.
 const CONFLICT: &[u8] = b"! Two clusters have used this prefix.\n";
 

@@ -11,7 +11,7 @@ use logd_base::config::start::Acls;
 use logd_base::config::topic::{Overlay, Source, TopicConfig, TopicDefaults};
 use logd_cluster::{
     ClusterBackup, ClusterState, Command, CreateTopicError, FeatureLevel, LossCause, RemoteCommand,
-    RemoteLoss, ReplacedResources, TopicDefinition, TopicRecord, TopicRestore,
+    RemoteLoss, ReplacedResources, TopicDefinition, TopicId, TopicRecord, TopicRestore,
 };
 use logd_proto::rpc::internal::backup as api;
 use logd_proto::topic_names::is_internal_topic;
@@ -202,6 +202,7 @@ impl Planner<'_> {
             }
             source = earlier;
         }
+        let left_behind = self.left_behind(&source).await?;
         let topics = stream::iter(cluster_topics(&source.state))
             .map(|topic| source.with_all_partitions(topic));
         let topics = topics.buffered(CONCURRENT_LOOKUPS).try_collect().await?;
@@ -246,8 +247,36 @@ impl Planner<'_> {
         }
         Ok(ClusterBackup {
             replaces,
+            left_behind,
             ..ClusterBackup::of(state)
         })
+    }
+
+    /// Warns of what no restore brings, and returns the topics whose records were uploaded before their metadata.
+    async fn left_behind(
+        &mut self,
+        source: &SourceCluster,
+    ) -> Result<BTreeMap<TopicId, String>, Status> {
+        let omitted = ClusterBackup::omissions(&source.state);
+        if !omitted.is_empty() {
+            self.warn(format!(
+                "these parts of the source are not restored: {}",
+                omitted.join(", ")
+            ));
+        }
+        if self.context.cluster.view().features < FeatureLevel::TOPICS_LEFT_BEHIND {
+            return Ok(BTreeMap::new());
+        }
+        let (mut topics, at_ms) = (
+            source.state.remote.left_behind.clone(),
+            self.options.at_ms.unwrap_or(i64::MAX),
+        );
+        for topic in source.unlisted_topics().await? {
+            if source.had_records(topic.id, at_ms).await? {
+                topics.insert(topic.id, source.url.clone());
+            }
+        }
+        Ok(topics)
     }
 
     fn warn_of_source_losses(&mut self, source: &SourceCluster, topic: &str) {

@@ -1,9 +1,10 @@
 //! Finds the cluster and the topic that an operator means in a bucket.
 
-use crate::bucket::{BucketUrl, Directory};
+use crate::bucket::{BucketUrl, DELETION_MARKERS, Directory};
 use crate::context::{GROUP_TOPICS, TieredContext};
 use crate::error::{RemoteError, Result};
 use crate::metadata_backup;
+use crate::remote_partition::DATA;
 use logd_cluster::{BUILD, ClusterState, TopicDefinition, TopicId};
 use logd_proto::Uuid;
 use std::sync::Arc;
@@ -131,6 +132,17 @@ impl SourceCluster {
             }
         }
         Ok(topics)
+    }
+
+    /// Whether a topic had records in the bucket at a time, and was not deleted by then.
+    pub async fn had_records(&self, topic: TopicId, at_ms: i64) -> Result<bool> {
+        let objects = self.directory.join(topic).list().await?;
+        let has = |directory| {
+            objects.iter().any(|object| {
+                object.modified_ms <= at_ms && object.path.rsplit('/').nth(1) == Some(directory)
+            })
+        };
+        Ok(has(DATA) && !has(DELETION_MARKERS))
     }
 
     /// The topics with this name or ID, the existing one last.

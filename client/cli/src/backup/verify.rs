@@ -11,6 +11,7 @@ use logd_proto::rpc::backup_completeness::UploadState;
 use logd_proto::rpc::internal::backup as api;
 use logd_proto::topic_names::is_internal_topic;
 use serde::Serialize;
+use tonic::Code;
 
 use super::now::upload;
 use super::{BUCKET_TIMEOUT, abridged, fetch_status, not_uploaded};
@@ -99,6 +100,27 @@ async fn verify_topic(
     }
     result.complete = true;
     Ok(())
+}
+
+/// Returns the damage. The verification of any topic includes this check.
+async fn verify_metadata(
+    context: &Context,
+    operator: &mut Operator,
+) -> Result<Vec<String>, Failure> {
+    let timeout = Some(context.timeout_or(BUCKET_TIMEOUT));
+    let response =
+        operator.ask_backup("verifying the metadata", timeout, |mut client| async move {
+            client.verify(api::VerifyRequest::default()).await
+        });
+    match response.await {
+        Err(refused) if refused.code == Some(Code::NotFound) => {
+            context
+                .out
+                .warn("this broker is too old to verify a backup without records");
+            Ok(Vec::new())
+        }
+        response => Ok(response?.damaged),
+    }
 }
 
 pub(super) async fn run(
@@ -208,6 +230,9 @@ async fn verify(
             .iter()
             .all(|restore| restore.topic != result.topic);
         verification.topics.push(result);
+    }
+    if verification.topics.is_empty() && verification.problems.is_empty() {
+        verification.problems = verify_metadata(context, operator).await?;
     }
     if outcome.is_ok() && verification.problems.is_empty() {
         // The verification has cleared the losses of objects that were put back.
