@@ -419,3 +419,30 @@ fn a_topic_that_a_restore_left_behind_is_a_loss_until_it_is_restored_or_acknowle
     run(&broker, "backup acknowledge").code(0);
     run(&broker, "backup verify --timeout 3m").code(0);
 }
+
+#[test]
+fn the_deletion_of_every_topic_is_undone_from_the_last_point_before_it() {
+    let (folder, lost) = backed_up_broker();
+    lost.run_with(&["produce", "orders"], "d\n").code(0);
+    run(&lost, "backup now --timeout 3m").code(0);
+    let point = run(&lost, "backup points --limit 1 -o json").code(0).json()["points"][0].take();
+    let time = point["time"].as_str().expect("a time");
+    run(&lost, "topic delete orders --yes").code(0);
+    run(&lost, "backup now --timeout 3m").code(0);
+    drop(lost);
+
+    let broker = broker_at(&folder, &[]);
+    run(&broker, "cluster restore").code(3).says("--at");
+    assert!(
+        run(&broker, "backup points -o json")
+            .code(0)
+            .out
+            .contains(time)
+    );
+    run(
+        &broker,
+        &format!("cluster restore --at {time} --timeout 3m"),
+    )
+    .code(0);
+    run(&broker, "consume orders -e").out("a\nb\nc\nd\n");
+}

@@ -1,7 +1,7 @@
 //! Decides what a restore brings, says what it does not, and records it in the metadata.
 
 use super::points::{CONCURRENT_LOOKUPS, Shortfall, choose_catalog, too_early};
-use super::source::{SourceCluster, cluster_topics, find_cluster, find_topic};
+use super::source::{ClusterSearch, SourceCluster, cluster_topics, find_cluster, find_topic};
 use super::target::check_new_cluster;
 use crate::context::TieredContext;
 use crate::losses;
@@ -183,7 +183,11 @@ impl Planner<'_> {
     async fn plan_cluster(&mut self) -> Result<ClusterBackup, Status> {
         let context = self.context;
         check_new_cluster(context).await?;
-        let mut source = find_cluster(context, &self.request.from, false).await?;
+        let search = match self.options.at_ms {
+            Some(_) => ClusterSearch::RestoreEarlier,
+            None => ClusterSearch::RestoreNewest,
+        };
+        let mut source = find_cluster(context, &self.request.from, search).await?;
         for TopicDefinition { id, name, .. } in source.unlisted_topics().await? {
             self.warn(format!("topic {name} is in the bucket, but not in the backup's metadata; add it with `logctl topic restore {id} --as NAME`"));
         }

@@ -1,6 +1,6 @@
 //! Restore points: the catalogs and snapshots that garbage collection has not deleted yet, by the bucket's clock.
 
-use super::source::{find_cluster, find_topic};
+use super::source::{ClusterSearch, SourceCluster, cluster_topics, find_cluster, find_topic};
 use crate::context::TieredContext;
 use crate::error::{RemoteError, Result};
 use crate::metadata_backup;
@@ -66,6 +66,45 @@ pub async fn choose_catalog(
     }
 }
 
+/// A restore cuts the records at the same time as the metadata, so every upload of either is a point. Oldest first.
+async fn cluster_points(source: &SourceCluster) -> Result<Vec<api::RestorePoint>> {
+    let snapshots = metadata_backup::list(&source.directory).await?;
+    let mut keys = Vec::new();
+    for topic in cluster_topics(&source.state)
+        .iter()
+        .chain(&source.state.remote.deleted)
+    {
+        keys.extend((0..topic.partitions as i32).map(|index| log_key(topic.id.0, index)));
+    }
+    let mut listings = stream::iter(keys)
+        .map(|key| async move {
+            RemotePartition::new(&source.directory, key)
+                .list(CATALOG)
+                .await
+        })
+        .buffered(CONCURRENT_LOOKUPS);
+    let (mut times, mut earliest_ms) = (BTreeSet::new(), i64::MIN);
+    times.extend(snapshots.iter().map(|(_, object)| object.modified_ms));
+    while let Some(catalogs) = listings.try_next().await? {
+        // Its earlier catalogs are deleted, so a restore would refuse their times.
+        if let Some((_, oldest)) = catalogs.first().filter(|(id, _)| id.revision != 1) {
+            earliest_ms = earliest_ms.max(oldest.modified_ms);
+        }
+        times.extend(catalogs.iter().map(|(_, object)| object.modified_ms));
+    }
+    let points = times.range(earliest_ms..).filter_map(|&time_ms| {
+        let (_, snapshot) = snapshots
+            .iter()
+            .rfind(|(_, object)| object.modified_ms <= time_ms)?;
+        Some(api::RestorePoint {
+            time_ms,
+            bytes: snapshot.bytes,
+            ..Default::default()
+        })
+    });
+    Ok(points.collect())
+}
+
 pub async fn list_points(
     context: &TieredContext,
     request: &api::ListRestorePointsRequest,
@@ -78,16 +117,8 @@ pub async fn list_points(
     }
     context.cluster.metadata.catch_up().await;
     if request.topic.is_empty() {
-        let source = find_cluster(context, &request.from, true).await?;
-        let listed = metadata_backup::list(&source.directory).await?;
-        let mut points: Vec<_> = listed
-            .iter()
-            .map(|(_, object)| api::RestorePoint {
-                time_ms: object.modified_ms,
-                bytes: object.bytes,
-                ..Default::default()
-            })
-            .collect();
+        let source = find_cluster(context, &request.from, ClusterSearch::ListPoints).await?;
+        let mut points = cluster_points(&source).await?;
         points.retain(|point| point.time_ms <= until_ms);
         let omitted = points.drain(..points.len().saturating_sub(limit)).len() as u64;
         return Ok(api::ListRestorePointsResponse {

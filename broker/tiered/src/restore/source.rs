@@ -226,19 +226,44 @@ fn only_cluster(mut found: Vec<SourceCluster>, if_none: String) -> Result<Source
     }
 }
 
-/// With `may_be_own`, this cluster is the result if there is no other.
+/// What a cluster's backup is wanted for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ClusterSearch {
+    RestoreNewest,
+    /// A cluster whose topics are all deleted counts too.
+    RestoreEarlier,
+    /// The same, and this cluster is the result if there is no other.
+    ListPoints,
+}
+
 pub async fn find_cluster(
     context: &TieredContext,
     from: &str,
-    may_be_own: bool,
+    search: ClusterSearch,
 ) -> Result<SourceCluster, Status> {
     let url = parse_url(context, from)?;
     let mut found = clusters_at(context, &url).await?;
+    let had_topics = |source: &SourceCluster| {
+        source
+            .state
+            .remote
+            .deleted
+            .iter()
+            .any(|topic| !topic.internal)
+    };
+    let has_topics = |source: &SourceCluster| {
+        source.state.topics.values().any(|topic| !topic.internal)
+            || (search != ClusterSearch::RestoreNewest && had_topics(source))
+    };
+    let advice = match search == ClusterSearch::RestoreNewest && found.iter().any(had_topics) {
+        true => "; for deleted topics, use --at with a time from `logctl backup points`",
+        false => "",
+    };
     // An interrupted cluster restore leaves an incomplete backup beside its source.
     found.retain(|source| {
         source.url == url.to_string()
             || source.damage.is_some()
-            || (source.state.topics.values().any(|topic| !topic.internal)
+            || (has_topics(source)
                 && !source
                     .state
                     .remote
@@ -246,12 +271,12 @@ pub async fn find_cluster(
                     .values()
                     .any(|restore| restore.with_cluster && !restore.copying.is_empty()))
     });
-    if !may_be_own || found.len() > 1 {
+    if search != ClusterSearch::ListPoints || found.len() > 1 {
         found.retain(|source| source.url != context.cluster_url());
     }
     only_cluster(
         found,
-        format!("{url} has no backup of a cluster with topics"),
+        format!("{url} has no backup of a cluster with topics{advice}"),
     )
 }
 

@@ -35,7 +35,7 @@ pub enum Action {
     Now(Scope),
     /// Upload what is waiting, then compare all checksums on a broker; exits with 6 if the backup is damaged or incomplete
     Verify(Scope),
-    /// List the times to which a topic or the cluster's metadata can be restored
+    /// List the times to which a topic or the whole cluster can be restored
     Points(points::Options),
     /// Let running restores omit missing and damaged records, instead of waiting for them
     SkipDamaged {

@@ -14,7 +14,7 @@ use crate::operator::Operator;
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// The topic's name or ID in the backup [default: the cluster's metadata]
+    /// The topic's name or ID in the backup [default: the whole cluster]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     topic: Option<String>,
     /// The backup's URL, as for a restore
