@@ -6,6 +6,7 @@ from typing import Any
 from model.checks import check_group, check_records
 from model.deployment import LOSS_TRACKING_LEVEL
 from model.operation import BOOLEANS, GROUPS, TOPIC_NAMES, TRANSACTIONS, operation, require
+from model.operations.groups import SHARE_GROUP
 from model.state import DEFAULTS, NO_OFFSET, Copy, Link, Model, Pending, Violation
 from model.system import System
 
@@ -62,6 +63,7 @@ def create_mirror(system: System, rehearsed: bool) -> None:
     file.touch(0o600)
     file.write_text(f"bootstrap.servers={system.cluster.bootstrap}\n")
     standby.cluster.create()
+    standby.cluster.logctl("group", "config", SHARE_GROUP, "-c", "share.auto.offset.reset=earliest")  # or its backlog is a loss
     for name in TRANSACTIONS if rehearsed else ():
         standby.producer(name)
     standby.producers.clear()

@@ -147,3 +147,37 @@ fn a_failed_topic_is_a_warning_until_resync_and_failover_needs_no_source() {
     target.run_with(&["produce", "orders"], "y\n").code(0);
     run(&target, "consume orders -e").out("x\ny\n");
 }
+
+#[test]
+fn a_share_groups_backlog_is_a_loss_unless_it_is_drained_or_read_again() {
+    let (_folder, source, target) = brokers();
+    let from_start = "group config workers -c share.auto.offset.reset=earliest";
+    run(&source, from_start).code(0);
+    run(&source, "consume orders --share-group workers -n 3").code(0);
+    run(&target, "mirror create old").code(0);
+    wait_for_end(&target, 3);
+    until("a drained group passes", || {
+        run(&target, "mirror verify old").code == Some(0)
+    });
+    source.run_with(&["produce", "orders"], "d\n").code(0);
+    wait_for_end(&target, 4);
+    for line in ["mirror verify old", "mirror promote old --prepare"] {
+        run(&target, line).code(1).says("would skip its backlog");
+    }
+    run(&target, from_start).code(0);
+    run(&target, "mirror promote old --quiet-period 100ms").code(0);
+    run(&target, "consume orders --share-group workers -n 4").out("a\nb\nc\nd\n");
+}
+
+#[test]
+fn unread_records_before_the_links_start_are_a_loss_while_the_source_has_them() {
+    let (_folder, source, target) = brokers();
+    run(&source, "consume orders -g billing --from-beginning -n 1").code(0);
+    run(&target, "mirror create old --from 2200-01-01").code(0);
+    wait_for_end(&target, 3);
+    for line in ["mirror verify old", "mirror promote old --prepare"] {
+        run(&target, line).code(1).says("before the mirror's start");
+    }
+    run(&source, "topic trim orders --before 3 -p 0 --yes").code(0);
+    run(&target, "mirror verify old").code(0);
+}

@@ -1,5 +1,6 @@
 //! The controller's tasks for a link: copying topics and their settings, and group offsets.
 
+mod backlogs;
 mod bounds;
 mod offsets;
 mod ownership;

@@ -1,5 +1,6 @@
 //! Copies the committed offsets of consumer groups. The coordinator refuses them for a group that has members here.
 
+use super::backlogs::{BEFORE_MIRROR, GroupBacklog, SHARE_BACKLOG};
 use super::bounds::source_of;
 use super::ownership::{OffsetAction, OffsetFacts, OffsetOwner};
 use crate::context::{MirrorContext, find_link};
@@ -192,6 +193,7 @@ impl OffsetSync {
             source,
             selected,
             followed,
+            omits_old_records: link.options.from_timestamp.is_some(),
             source_groups: list_groups(source).await?,
             local_groups: list_groups(&context.local).await?,
         };
@@ -211,7 +213,10 @@ impl OffsetSync {
         // For the same reason, groups that were copied before are looked up by name.
         let mut groups: BTreeMap<_, _> = copier.local_groups.iter().collect_btree();
         groups.extend(&copier.source_groups);
-        groups.retain(|name, group| filter.has_group(name) && !is_share_group(group));
+        groups.retain(|name, group| {
+            filter.has_group(name)
+                && (!is_share_group(group) || copier.source_groups.contains_key(*name))
+        });
         self.0.retain(|name, _| groups.contains_key(name));
         for chunk in Vec::from_iter(groups.into_keys()).chunks(CONCURRENT_GROUPS) {
             let copies: Vec<_> = chunk
@@ -266,6 +271,7 @@ struct GroupCopier<'a> {
     /// The topics whose offsets a group needs, and those of them whose offsets can be copied now.
     selected: BTreeSet<&'a str>,
     followed: BTreeMap<&'a str, &'a TopicStatus>,
+    omits_old_records: bool,
     source_groups: Groups,
     local_groups: Groups,
 }
@@ -319,6 +325,21 @@ impl GroupCopier<'_> {
     ) -> Result<()> {
         let offsets = self.source_offsets(name).await?;
         if offsets.is_empty() {
+            return Ok(());
+        }
+        let backlog = GroupBacklog {
+            offsets: &offsets,
+            topics: &self.followed,
+        };
+        if self.omits_old_records
+            && let Some(at) = backlog.before_mirror(self.source).await?
+        {
+            report.add(ObstacleKind::Loss, at, BEFORE_MIRROR);
+        }
+        if self.source_groups.get(name).is_some_and(is_share_group) {
+            if let Some(at) = backlog.of_share_group(&self.context.local, name).await? {
+                report.add(ObstacleKind::Loss, at, SHARE_BACKLOG);
+            }
             return Ok(());
         }
         if self.local_groups.get(name).is_some_and(is_share_group) {

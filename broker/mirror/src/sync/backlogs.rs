@@ -1,0 +1,72 @@
+//! Finds records that a group has not read on the source, and would skip here.
+
+use crate::error::Result;
+use crate::source::Source;
+use logd_client_core::{CommittedOffset, OffsetAt};
+use logd_proto::rpc::internal::mirror::{PartitionStatus, TopicState, TopicStatus};
+use std::collections::BTreeMap;
+
+pub const BEFORE_MIRROR: &str = "is before the mirror's start, so it would skip records that the source has: let it catch up there, or recreate the link with an earlier --from";
+
+pub const SHARE_BACKLOG: &str = "is not copied, because it is a share group, and it would skip its backlog: drain it on the source, or set share.auto.offset.reset=earliest with `logctl group config` before it starts here";
+
+/// A group's offsets on the source, and the mirror topics by name.
+pub struct GroupBacklog<'a> {
+    pub offsets: &'a [CommittedOffset],
+    pub topics: &'a BTreeMap<&'a str, &'a TopicStatus>,
+}
+
+impl<'a> GroupBacklog<'a> {
+    /// The offsets below a bound of their mirror partition, with that bound. A promotion has settled its topics.
+    fn below(&self, bound: fn(&PartitionStatus) -> Option<i64>) -> Vec<(&'a CommittedOffset, i64)> {
+        let below = self.offsets.iter().filter_map(|at| {
+            let topic = self.topics.get(at.topic.as_str())?;
+            let bound = bound(topic.partitions.get(at.partition as usize)?)?;
+            (at.offset < bound && topic.state() != TopicState::Promoted).then_some((at, bound))
+        });
+        below.collect()
+    }
+
+    /// An offset whose next records only the source has.
+    pub async fn before_mirror(&self, source: &Source) -> Result<Option<&'a CommittedOffset>> {
+        let behind = self.below(|partition| Some(partition.start_offset));
+        let name = |at: &CommittedOffset| (at.topic.clone(), at.partition);
+        let partitions: Vec<_> = behind.iter().map(|(at, _)| name(at)).collect();
+        let starts = source.offsets(&partitions, OffsetAt::Start).await?;
+        let skips = behind
+            .into_iter()
+            .find(|(at, start)| starts.get(&name(at)).is_none_or(|theirs| theirs < start));
+        Ok(skips.map(|(at, _)| at))
+    }
+
+    /// A share group's start offset that has records after it, unless the group will start at or before it here.
+    pub async fn of_share_group(
+        &self,
+        local: &Source,
+        group: &str,
+    ) -> Result<Option<&'a CommittedOffset>> {
+        let mut unread = self.below(|partition| {
+            partition
+                .end_offset
+                .filter(|end| *end > partition.start_offset)
+        });
+        if unread.is_empty() {
+            return Ok(None);
+        }
+        let admin = local.client.admin();
+        let settings = Box::pin(admin.group_settings(group)).await?;
+        if settings.iter().any(|setting| {
+            setting.name == "share.auto.offset.reset"
+                && setting.value.as_deref() == Some("earliest")
+        }) {
+            return Ok(None);
+        }
+        for here in Box::pin(admin.group_offsets(group)).await? {
+            unread.retain(|(at, _)| {
+                (at.partition, &at.topic) != (here.partition, &here.topic)
+                    || here.offset > at.offset
+            });
+        }
+        Ok(unread.first().map(|(at, _)| *at))
+    }
+}
