@@ -89,7 +89,7 @@ class Scenario:
         producer.begin_transaction()
         send(producer, TABLE, ["hanging"])
         self.target.catch_up(self.source, TABLE)
-        for command in (["verify"], ["promote", "--prepare"]):
+        for command in (["verify", "--wait", "1s"], ["promote", "--prepare"]):
             assert "has not ended" in self.target.mirror_fails(*command), self.target.printed[-1]
         producer.abort_transaction(DEADLINE)
 

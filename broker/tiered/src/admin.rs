@@ -163,6 +163,8 @@ async fn verify(
                 found.damaged.push(error.into());
                 damaged_offsets.push(object.records.start);
             }
+            // The next call continues at this object.
+            Err(_) if found.next_offset.is_some() => break,
             Err(error) => return Err(error),
         }
         found.objects += 1;
@@ -211,6 +213,8 @@ impl Backup for BackupService {
                 .extend(verify_metadata(context, status.get_ref()).await?);
             return Ok(Response::new(found));
         }
+        // The caller skips an unknown topic as deleted.
+        context.cluster.metadata.catch_up().await;
         let view = context.cluster.view();
         let known = view.topic(&topic).ok_or_else(|| unknown_topic(&topic))?;
         if known.target(partition).is_none() {
@@ -263,6 +267,10 @@ impl Backup for BackupService {
                 offsets.push(0);
             }
             other => other?,
+        }
+        // The objects of a deleted topic may be gone, which is no damage.
+        if context.cluster.view().topic_by_id(&known.id).is_none() {
+            return Err(unknown_topic(&known.name));
         }
         let leader = context
             .cluster

@@ -31,6 +31,7 @@ mod acl;
 mod apply;
 mod placement;
 mod quota;
+mod retry;
 mod security;
 mod user;
 

@@ -1,6 +1,8 @@
 //! `logctl backup` and the restore commands, with a directory as the bucket.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
 use logd_client::{Client, Record};
@@ -139,9 +141,12 @@ fn the_backup_is_incomplete_while_a_transaction_is_open() {
         let transaction = producer.begin().await.expect("a transaction");
         let delivery = transaction.send("orders", Record::value("d")).await;
         delivery.expect("it is queued").await.expect("it is stored");
-        run(&broker, "backup now --timeout 3m")
-            .code(1)
-            .says("orders/0 from offset 3");
+        until("the backup names the transaction", || {
+            run(&broker, "backup now -q --timeout 2s")
+                .code(5)
+                .err
+                .contains("orders/0 from offset 3")
+        });
         Ended::showing("an open transaction holds back offset 3", || {
             run(&broker, "topic describe orders")
         });
@@ -445,4 +450,50 @@ fn the_deletion_of_every_topic_is_undone_from_the_last_point_before_it() {
     )
     .code(0);
     run(&broker, "consume orders -e").out("a\nb\nc\nd\n");
+}
+
+#[test]
+fn verify_and_restore_continue_after_a_bucket_error_and_a_deleted_topic() {
+    let (folder, broker) = backed_up_broker();
+    broker.run_with(&["produce", "orders"], "d\n").code(0);
+    run(&broker, "topic create scratch -c logd.backup.enable=true").code(0);
+    run(&broker, "backup now --timeout 3m").code(0);
+    let data = objects(folder.path(), "data");
+    let [first, .., last] = &data[..] else {
+        panic!("{data:?}")
+    };
+    // A socket cannot be opened, and is neither missing nor damaged.
+    let [socket, aside] = ["socket", "aside"].map(|name| folder.path().join(name));
+    let make_unreadable = || {
+        fs::copy(last, &aside).expect("a copy");
+        UnixListener::bind(&socket).expect("a socket");
+        fs::rename(&socket, last).expect("it moves");
+    };
+
+    make_unreadable();
+    let mut verify = broker.spawn(&["backup", "verify", "--timeout", "3m"]);
+    let mut notes = BufReader::new(verify.stderr.take().expect("its stderr"))
+        .lines()
+        .map_while(Result::ok);
+    assert!(notes.any(|note| note.contains("retrying")));
+    run(&broker, "topic delete scratch --yes").code(0);
+    fs::rename(&aside, last).expect("it moves");
+    let notes: String = notes.collect();
+    assert!(
+        verify.wait().expect("it ends").success() && notes.contains("was deleted"),
+        "{notes}"
+    );
+
+    make_unreadable();
+    run(&broker, "topic restore orders --as copy --no-wait").code(0);
+    Ended::showing("the restore of copy continues", || {
+        run(&broker, "backup status")
+    });
+    // A restore that started over would need it again.
+    fs::remove_file(first).expect("it is removed");
+    fs::rename(&aside, last).expect("it moves");
+    until("the restore ends", || {
+        run(&broker, "backup status -o json").json()["restores"][0].is_null()
+    });
+    run(&broker, "consume copy -e").out("a\nb\nc\nd\n");
 }

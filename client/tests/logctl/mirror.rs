@@ -116,6 +116,10 @@ fn a_group_continues_where_it_was_after_promotion() {
         .code(1)
         .says("1 record stranded");
     run(&target, "mirror verify old --accept-data-loss").code(0);
+    run(&source, "topic delete orders --yes").code(0);
+    run(&target, "mirror verify old")
+        .code(0)
+        .says("no longer on the source");
     run(&target, "mirror acknowledge old")
         .code(0)
         .says("no loss");

@@ -6,7 +6,7 @@ use crate::filter::LinkFilter;
 use crate::source::{Source, SourceTopics};
 use crate::status::link_status;
 use crate::sync::{
-    OffsetSync, TopicSync, absence, missing_prefixes, source_ends, stranded_records,
+    OffsetSync, TopicSync, absence, finding, missing_prefixes, source_ends, stranded_records,
 };
 use futures_util::future::join_all;
 use logd_cluster::MirrorState;
@@ -222,6 +222,12 @@ impl StatusRefresh<'_> {
         let mut stranded = stranded_records(source, &view, found, &status.topics).await?;
         for topic in &mut status.topics {
             topic.stranded_records = stranded.remove(&topic.name).unwrap_or(0);
+            if topic.state() == TopicState::Promoted && !found.0.contains_key(&topic.name) {
+                let why = "is promoted and no longer on the source, so it cannot be compared";
+                status
+                    .findings
+                    .push(finding(false, format!("topic {}", topic.name), why));
+            }
         }
         let offsets = OffsetSync::default()
             .round(context, self.link, source, &status.topics, false)

@@ -6,6 +6,7 @@ use crate::keys::compare_keys;
 use crate::reader::{Batches, DECOMPRESSED_BYTES_MAX, ReaderPair};
 use bytes::Bytes;
 use logd_client_core::OffsetAt;
+use logd_cluster::MirrorState;
 use logd_proto::collect::CollectBTree;
 use logd_proto::record_batch::{Marker, Records, verify_checksum};
 use logd_proto::rpc::internal::mirror::{VerifyRequest, VerifyResponse};
@@ -36,6 +37,8 @@ pub async fn verify(
     comparison: Comparison,
 ) -> Result<VerifyResponse, Status> {
     let _permit = permit(context)?;
+    // The caller skips an unknown topic as deleted.
+    context.cluster.metadata.catch_up().await;
     let view = context.cluster.view();
     let link = find_link(&view, &request.link)?;
     let found = view
@@ -48,7 +51,7 @@ pub async fn verify(
             request.link, request.partition, request.topic
         ))
     };
-    let (topic, _) = found.ok_or_else(unknown)?;
+    let (topic, mirror) = found.ok_or_else(unknown)?;
     let mut response = VerifyResponse {
         next_offset: request.from_offset,
         ..VerifyResponse::default()
@@ -58,6 +61,10 @@ pub async fn verify(
         let source = context
             .connect(&request.link, Some(&link.source_cluster))
             .await?;
+        if mirror.state == MirrorState::Promoted && source.lacks_topic(&topic.name).await? {
+            response.next_offset = end;
+            return Ok(());
+        }
         let readers = ReaderPair::open(&source, &context.local, topic, request.partition).await?;
         let source_end = readers.source.offset(OffsetAt::End).await?;
         if readers.mirror.offset(OffsetAt::End).await? < end {

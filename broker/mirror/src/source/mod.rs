@@ -13,7 +13,7 @@ use logd_client_core::raw::{self, RawConnection};
 use logd_client_core::{Client, ClientBuilder, OffsetAt, RetryPolicy};
 use logd_cluster::MIRROR_CLIENT_ID;
 use logd_proto::messages::{MetadataRequest, MetadataResponse};
-use logd_proto::{Uuid, message};
+use logd_proto::{ErrorCode, Uuid, message};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -143,6 +143,15 @@ impl Source {
             ))
         });
         Ok(SourceTopics(topics.collect()))
+    }
+
+    /// Whether the source says that the topic does not exist. A denial says nothing.
+    pub async fn lacks_topic(&self, name: &str) -> Result<bool> {
+        let response = Box::pin(raw::metadata(&self.client, Some(&[name]))).await?;
+        self.check_cluster(&response)?;
+        Ok(response.topics.iter().any(|topic| {
+            ErrorCode::from_code(topic.error_code) == ErrorCode::UnknownTopicOrPartition
+        }))
     }
 
     /// A partition is absent if it has no record that is late enough.

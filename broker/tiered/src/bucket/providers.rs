@@ -16,7 +16,7 @@ use std::time::Duration;
 
 type BuildResult<T> = Result<T, Box<dyn std::error::Error>>;
 
-/// Callers repeat their work anyway, and an operator should see the cause soon.
+/// Callers repeat a failed step themselves, and an operator should see the cause soon.
 const RETRIES: usize = 3;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -12,11 +12,18 @@ use logd_replication::partition::{Manifest, ObjectId, RestoredLog};
 use logd_storage::LogKey;
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 const CONCURRENT_SERVER_COPIES: usize = 8;
 
 /// Each holds its object in memory.
 const CONCURRENT_VERIFIED_COPIES: usize = 2;
+
+/// A transfer that fails for this long gives its turn to other partitions, and later starts over.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// Precedes every version that the restored partition writes.
 const RESTORED_VERSION: (u32, u64) = (0, 0);
@@ -75,11 +82,48 @@ impl<'a> Transfer<'a> {
             skips_damaged,
         };
         if let Some(object) = &attempts.failed_at {
-            transfer.read(object).await?;
+            transfer.read(object).await.map_err(with_remedy)?;
         }
         attempts.failed_at = None;
         attempts.markers.restart(catalog.manifest.remote.start);
         Ok(transfer)
+    }
+
+    /// Repeats one step while the bucket fails, so that the steps before it are kept. The status shows the error meanwhile.
+    async fn retry<T, F: Future<Output = Result<T>>>(&self, step: impl Fn() -> F) -> Result<T> {
+        let mut result = Box::pin(step()).await;
+        let (deadline, mut backoff) = (Instant::now() + STALL_TIMEOUT, BACKOFF_MIN);
+        while let Err(error) = &result
+            && !error.is_data_loss()
+            && Instant::now() < deadline
+        {
+            if self
+                .task
+                .progress
+                .lock()
+                .error
+                .replace(error.clone())
+                .is_none()
+            {
+                tracing::warn!(%error, "a restore cannot use the bucket; retrying");
+            }
+            sleep(backoff).await;
+            backoff = BACKOFF_MAX.min(backoff * 2);
+            // The directory may have been unmounted.
+            result = match self
+                .context
+                .directory
+                .check_probe(self.context.probe()?)
+                .await
+            {
+                Ok(()) => Box::pin(step()).await,
+                Err(error) => Err(error),
+            };
+            if result.is_ok() {
+                self.task.progress.lock().error = None;
+            }
+        }
+        result.map_err(with_remedy)
     }
 
     /// The result has damaged blocks only if they may be skipped.
@@ -97,7 +141,7 @@ impl<'a> Transfer<'a> {
                 .await?;
         }
         match data.check().inspect_err(RemoteError::count) {
-            Err(error) if !self.skips_damaged => Err(with_remedy(error)),
+            Err(error) if !self.skips_damaged => Err(error),
             _ => Ok(data),
         }
     }
@@ -134,7 +178,8 @@ impl<'a> Transfer<'a> {
             .map(|object| async move {
                 (
                     object,
-                    self.copy_object(object, target, present, reads_all).await,
+                    self.retry(|| self.copy_object(object, target, present, reads_all))
+                        .await,
                 )
             })
             .buffered(if reads_all {
@@ -169,7 +214,8 @@ impl<'a> Transfer<'a> {
             catalog.objects.push(entry);
             offsets.end = entry.records.end;
         }
-        target.write_catalog(catalog, offsets).await
+        self.retry(|| target.write_catalog(catalog.clone(), offsets.clone()))
+            .await
     }
 
     /// Returns the copy's entry unless the object is damaged, and with `reads_all` its contents.
@@ -233,7 +279,7 @@ impl<'a> Transfer<'a> {
                 )));
             }
             let data = self
-                .read(object)
+                .retry(|| self.read(object))
                 .await
                 .inspect_err(|_| attempts.failed_at = Some(*object))?;
             let blocks = attempts.markers.add(data.blocks, object.records.end)?;

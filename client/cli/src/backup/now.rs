@@ -12,13 +12,11 @@ use super::partition::RemotePartition;
 use super::status::BackupStatus;
 use super::{COPY_TIMEOUT, fetch_status, not_uploaded, retry_unavailable, status_request};
 use crate::operator::{Operator, Refused};
+use crate::retry::STALL_TIMEOUT;
 use crate::watch::{Step, until_over};
 
 /// A new leader does not know of the request, so it is repeated.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(3);
-
-/// Errors end the command when they have lasted this long without any progress.
-const FAILING_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
 struct Target {
@@ -83,10 +81,7 @@ impl PendingUploads {
         let mut pending = failing.filter(|p| self.partitions.contains_key(&p.name()));
         match pending.next() {
             Some(partition) => Some(partition.0.summary()),
-            None if self.is_metadata_uploaded => status
-                .partitions
-                .iter()
-                .find_map(|p| self.open_transaction(p)),
+            None if self.is_metadata_uploaded => None,
             None if status.response.metadata.is_none() => {
                 Some("the controller did not respond".to_owned())
             }
@@ -126,11 +121,19 @@ impl PendingUploads {
         };
         let Some(error) = self.error(status).as_deref().map(escaped) else {
             self.failing = None;
-            return Ok(Step::Going(format!("uploading {pending}")));
+            // An open transaction is no error: its coordinator aborts it at its own timeout.
+            let open = status
+                .partitions
+                .iter()
+                .find_map(|p| self.open_transaction(p));
+            let reason = open
+                .map(|open| format!("; {}", escaped(&open)))
+                .unwrap_or_default();
+            return Ok(Step::Going(format!("uploading {pending}{reason}")));
         };
         self.failing.take_if(|(_, before)| missing != *before);
         let (since, _) = *self.failing.get_or_insert((now, missing));
-        if now.duration_since(since) < FAILING_MAX {
+        if now.duration_since(since) < STALL_TIMEOUT {
             return Ok(Step::Going(format!("uploading {pending}; {error}")));
         }
         Err(
@@ -260,6 +263,16 @@ mod tests {
     }
 
     #[test]
+    fn a_long_transaction_does_not_end_the_wait() {
+        let (mut open, start) = (status(Some(1), 10, 10, ""), Instant::now());
+        open.partitions[0].0.high_watermark = 11;
+        let mut pending = PendingUploads::new(&open);
+        for now in [start, start + STALL_TIMEOUT * 10] {
+            assert!(matches!(pending.update(&open, now), Ok(Step::Going(_))));
+        }
+    }
+
+    #[test]
     fn a_denied_deletion_does_not_fail_the_backup() {
         let status = status(Some(1), 10, 10, "deleting unused objects: denied");
         let step = PendingUploads::new(&status).update(&status, Instant::now());
@@ -271,8 +284,8 @@ mod tests {
         let failing = |remote_end| status(Some(1), remote_end, 10, "denied\n");
         let (mut pending, start) = (PendingUploads::new(&failing(0)), Instant::now());
         pending.update(&failing(0), start).unwrap();
-        pending.update(&failing(5), start + FAILING_MAX).unwrap();
-        let ended = pending.update(&failing(5), start + FAILING_MAX * 2);
+        pending.update(&failing(5), start + STALL_TIMEOUT).unwrap();
+        let ended = pending.update(&failing(5), start + STALL_TIMEOUT * 2);
         assert!(
             matches!(ended, Err(Failure::Told { message, .. }) if message.ends_with(r"denied\n"))
         );

@@ -2,6 +2,8 @@
 //!
 //! It first uploads what is waiting, so that success covers every record that was acknowledged at its start.
 
+use std::collections::HashSet;
+
 use indicatif::HumanBytes;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
@@ -17,6 +19,7 @@ use super::now::upload;
 use super::{BUCKET_TIMEOUT, abridged, fetch_status, not_uploaded};
 use crate::interrupt::ends_all;
 use crate::operator::Operator;
+use crate::retry::StepRetry;
 
 #[derive(Debug, Default, Serialize)]
 struct VerifiedTopic {
@@ -62,6 +65,7 @@ impl Shown for Verification {
 async fn verify_topic(
     context: &Context,
     operator: &mut Operator,
+    retry: StepRetry,
     partitions: &[api::PartitionStatus],
     result: &mut VerifiedTopic,
 ) -> Result<(), Failure> {
@@ -75,13 +79,17 @@ async fn verify_topic(
         }
         let mut next = Some(0);
         while let Some(from_offset) = next {
-            let request = api::VerifyRequest {
+            let request = || api::VerifyRequest {
                 topic: p.topic.clone(),
                 partition: p.partition,
                 from_offset,
             };
-            let response = operator.ask_backup(&what, timeout, |mut client| async move {
-                client.verify(request).await
+            let response = retry.run(async || {
+                operator
+                    .ask_backup(&what, timeout, |mut client| async move {
+                        client.verify(request()).await
+                    })
+                    .await
             });
             let response = response.await?;
             result.objects += u64::from(response.objects);
@@ -216,6 +224,11 @@ async fn verify(
         topics: Vec::new(),
         problems: bring_up_to_date(context, operator, topic, &status).await?,
     };
+    let retry = StepRetry::new(
+        context,
+        &[Code::Unavailable],
+        verification.problems.is_empty(),
+    );
     let mut outcome = Ok(());
     for partitions in status.partitions.chunk_by(|a, b| a.topic == b.topic) {
         let mut result = VerifiedTopic {
@@ -223,7 +236,19 @@ async fn verify(
             ..VerifiedTopic::default()
         };
         if outcome.is_ok() {
-            outcome = verify_topic(context, operator, partitions, &mut result).await;
+            outcome = verify_topic(context, operator, retry, partitions, &mut result).await;
+            if topic.is_none()
+                && outcome
+                    .as_ref()
+                    .is_err_and(|failure| failure.exit() == Exit::NotFound)
+            {
+                context.out.warn(&format!(
+                    "topic {:?} was deleted during the verification",
+                    result.topic
+                ));
+                outcome = Ok(());
+                continue;
+            }
         }
         result.complete &= status
             .restores
@@ -236,8 +261,21 @@ async fn verify(
     }
     if outcome.is_ok() && verification.problems.is_empty() {
         // The verification has cleared the losses of objects that were put back.
-        match fetch_status(operator, topic).await {
-            Ok(status) => verification.problems = problems(&status),
+        match retry
+            .run(async || fetch_status(operator, topic).await)
+            .await
+        {
+            Ok(mut now) => {
+                // A partition that was created meanwhile may have no leader yet.
+                let verified: HashSet<_> = status
+                    .partitions
+                    .iter()
+                    .map(|p| (p.topic.clone(), p.partition))
+                    .collect();
+                now.partitions
+                    .retain(|p| verified.contains(&(p.topic.clone(), p.partition)));
+                verification.problems = problems(&now);
+            }
             Err(refused) => outcome = Err(refused.into()),
         }
     }

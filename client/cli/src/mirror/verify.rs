@@ -1,8 +1,10 @@
 //! `logctl mirror verify`. A broker reads both sides, at least up to where the source ended when the command started.
 
-use std::time::Duration;
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
 
 use clap::Args;
+use logctl_common::args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, escaped, or_dash};
@@ -15,9 +17,15 @@ use super::model::{self, Lag};
 use super::request::{SOURCE_TIMEOUT, Selection, fetch_status};
 use super::status;
 use crate::operator::Operator;
+use crate::retry::StepRetry;
 
 /// One call reads a whole partition on both sides.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The second is how a broker reports any failure of the source.
+const TRANSIENT: &[Code] = &[Code::Unavailable, Code::FailedPrecondition];
+
+const REFRESH_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -26,6 +34,9 @@ pub struct Options {
     /// Succeed despite the losses that `status` shows
     #[arg(long)]
     accept_data_loss: bool,
+    /// How long to wait for the source's open transactions
+    #[arg(long, value_name = "TIME", default_value = "15m", value_parser = args::duration)]
+    wait: Duration,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -118,6 +129,7 @@ impl Shown for Verification {
 async fn verify_topic(
     context: &Context,
     operator: &mut Operator,
+    retry: StepRetry,
     link: &str,
     topic: &api::TopicStatus,
     result: &mut VerifiedTopic,
@@ -141,8 +153,12 @@ async fn verify_topic(
         };
         let (mut from_offset, mut is_compacted, mut difference) = (0, false, String::new());
         while from_offset < end_offset {
-            let response = operator.ask_mirror(&what, timeout, |mut client| async move {
-                client.verify(request(from_offset)).await
+            let response = retry.run(async || {
+                operator
+                    .ask_mirror(&what, timeout, |mut client| async move {
+                        client.verify(request(from_offset)).await
+                    })
+                    .await
             });
             let response = response.await?;
             result.equal_records += response.equal_records;
@@ -157,8 +173,12 @@ async fn verify_topic(
         // A lagging partition is incomplete anyway, and the comparison would wait for the rest of its copy.
         if is_compacted && difference.is_empty() && p.source_end_offset <= p.end_offset {
             let timeout = Some(context.timeout_or(KEYS_TIMEOUT));
-            let response = operator.ask_mirror(&what, timeout, |mut client| async move {
-                client.compare_keys(request(0)).await
+            let response = retry.run(async || {
+                operator
+                    .ask_mirror(&what, timeout, |mut client| async move {
+                        client.compare_keys(request(0)).await
+                    })
+                    .await
             });
             difference = match response.await {
                 Err(refused) if refused.code == Some(Code::Unimplemented) => String::new(),
@@ -205,6 +225,43 @@ async fn refreshed_status(
     Ok((status, outcome))
 }
 
+/// False if the whole link is gone.
+async fn was_deleted(operator: &mut Operator, link: &str, topic: &api::TopicStatus) -> bool {
+    let links = fetch_status(operator, Some(link)).await.unwrap_or_default();
+    links
+        .iter()
+        .any(|link| link.topics.iter().all(|t| t.name != topic.name))
+}
+
+fn fails_verification(obstacle: &Obstacle, accepts_data_loss: bool) -> bool {
+    match obstacle.kind {
+        // Unlike a promotion, this command keeps no producer waiting.
+        ObstacleKind::Refused => !accepts_data_loss,
+        kind => kind.blocks_preparation(accepts_data_loss),
+    }
+}
+
+/// The partitions whose open transaction made no progress in any refresh so far.
+#[derive(Default)]
+struct IdleTransactions(Option<HashSet<(String, Option<i32>)>>);
+
+impl IdleTransactions {
+    /// Drops the findings about other partitions, because several jobs may never be between transactions at the same moment.
+    /// Returns whether the remaining ones are all that fails the verification.
+    fn update(&mut self, status: &mut api::LinkStatus, accepts_data_loss: bool) -> bool {
+        let mut idle = HashSet::new();
+        status.findings.retain(|finding| {
+            let name = (finding.topic.clone(), finding.partition);
+            finding.cause() != api::FindingCause::OpenTransaction
+                || (self.0.as_ref().is_none_or(|before| before.contains(&name))
+                    && idle.insert(name))
+        });
+        let mut failing = obstacles(status);
+        failing.retain(|obstacle| fails_verification(obstacle, accepts_data_loss));
+        self.0.insert(idle).len() == failing.len() && !failing.is_empty()
+    }
+}
+
 pub async fn run(
     context: &Context,
     operator: &mut Operator,
@@ -212,7 +269,19 @@ pub async fn run(
 ) -> Result<Exit, Failure> {
     let selection = api::TopicSelection::from(options.selection);
     let (link, names) = (&selection.link, &selection.topics);
-    let (status, mut outcome) = refreshed_status(context, operator, &selection).await?;
+    let (begun, mut transactions) = (Instant::now(), IdleTransactions::default());
+    let (status, mut outcome) = loop {
+        let (mut status, outcome) = refreshed_status(context, operator, &selection).await?;
+        if !transactions.update(&mut status, options.accept_data_loss)
+            || begun.elapsed() >= options.wait
+        {
+            break (status, outcome);
+        }
+        context
+            .out
+            .note("waiting for open transactions on the source, up to --wait");
+        tokio::time::sleep(REFRESH_PAUSE).await;
+    };
     let topics = &status.topics;
     if let Some(name) = names
         .iter()
@@ -230,11 +299,8 @@ pub async fn run(
         obstacles: obstacles(&status),
     };
     let mut missing = verification.obstacles.clone();
-    missing.retain(|obstacle| match obstacle.kind {
-        // Unlike a promotion, this command keeps no producer waiting.
-        ObstacleKind::Refused => !options.accept_data_loss,
-        kind => kind.blocks_preparation(options.accept_data_loss),
-    });
+    missing.retain(|obstacle| fails_verification(obstacle, options.accept_data_loss));
+    let retry = StepRetry::new(context, TRANSIENT, missing.is_empty());
     for note in status
         .findings
         .iter()
@@ -247,7 +313,20 @@ pub async fn run(
     for topic in topics {
         let mut result = VerifiedTopic::new(topic);
         if outcome.is_ok() {
-            outcome = verify_topic(context, operator, link, topic, &mut result).await;
+            outcome = verify_topic(context, operator, retry, link, topic, &mut result).await;
+            if names.is_empty()
+                && outcome
+                    .as_ref()
+                    .is_err_and(|failure| failure.exit() == Exit::NotFound)
+                && was_deleted(operator, link, topic).await
+            {
+                context.out.warn(&format!(
+                    "topic {:?} was deleted during the verification",
+                    topic.name
+                ));
+                outcome = Ok(());
+                continue;
+            }
         }
         result.complete &= missing
             .iter()
@@ -273,5 +352,37 @@ pub async fn run(
             escaped(&format!("the mirror is incomplete: {first}")),
         )
         .hint("see `logctl mirror status`, and keep the source running")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_transactions_are_awaited_once_and_only_if_nothing_else_fails() {
+        let open_in = |partitions: &[i32]| {
+            let open = |index: &i32| {
+                ObstacleKind::Waiting.finding("topic t", "open").with_cause(
+                    api::FindingCause::OpenTransaction,
+                    "t",
+                    Some(*index),
+                )
+            };
+            api::LinkStatus {
+                findings: partitions.iter().map(open).collect(),
+                offsets_age_ms: Some(0),
+                ..Default::default()
+            }
+        };
+        let mut idle = IdleTransactions::default();
+        assert!(idle.update(&mut open_in(&[0, 1]), false));
+        assert!(idle.update(&mut open_in(&[1, 2]), false));
+        let mut last = open_in(&[0, 2]);
+        assert!(!idle.update(&mut last, false) && last.findings.is_empty());
+
+        let mut failing = open_in(&[0]);
+        failing.errors.push("denied".into());
+        assert!(!IdleTransactions::default().update(&mut failing, false));
     }
 }
