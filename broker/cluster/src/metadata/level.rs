@@ -96,6 +96,9 @@ impl FeatureLevel {
     /// Builds below it forget a mirror's losses, and show clients the mark on copied group offsets.
     pub const MIRROR_LOSSES: Self = Self(15);
 
+    /// Builds below it delete a mirror topic's override if the source's default is stored as copied.
+    pub const MIRRORED_DEFAULTS: Self = Self(15);
+
     /// Builds below it neither check nor repair the placement of replicas.
     pub const REPLICA_PLACEMENT: Self = Self(16);
 

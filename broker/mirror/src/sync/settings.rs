@@ -3,9 +3,9 @@
 use crate::error::{MirrorError, Result};
 use logd_base::config::topic::TopicConfig;
 use logd_client_core::TopicSetting;
-use logd_cluster::Topic;
+use logd_cluster::{FeatureLevel, Topic};
 use logd_proto::collect::CollectBTree;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Copied even if they are the source's defaults: with this cluster's, records could be deleted, refused or timed differently.
 const ESSENTIAL: [&str; 7] = [
@@ -44,6 +44,8 @@ const CLUSTER_SPECIFIC: [&str; 7] = [
 #[derive(Debug, Default)]
 pub struct MirrorSettings {
     pub copied: BTreeMap<String, String>,
+    /// Those of [`INHERITED`] that the source's topic does not override.
+    defaults: BTreeSet<String>,
     /// The topic's other own settings, as `name=value`.
     pub omitted: Vec<String>,
     pub is_tiered: bool,
@@ -65,6 +67,9 @@ impl MirrorSettings {
             else {
                 continue;
             };
+            if !is_own && !is_essential {
+                settings.defaults.insert(name.clone());
+            }
             settings.is_tiered |=
                 name == "remote.storage.enable" && value.eq_ignore_ascii_case("true");
             match TopicConfig::parse(&[(name.clone(), value.clone())].into()) {
@@ -80,6 +85,16 @@ impl MirrorSettings {
             }
         }
         Ok(settings)
+    }
+
+    /// What the metadata stores as copied. Release 0.1.1 would take a stored default for an override that the source has
+    /// removed, and delete the local one.
+    pub fn stored(&self, level: FeatureLevel) -> BTreeMap<String, String> {
+        let mut stored = self.copied.clone();
+        stored.retain(|name, _| {
+            level >= FeatureLevel::MIRRORED_DEFAULTS || !self.defaults.contains(name)
+        });
+        stored
     }
 
     /// A resync keeps the changes that were made here, such as tiering.
@@ -103,11 +118,9 @@ impl MirrorSettings {
         before: &BTreeMap<String, String>,
         local: &BTreeMap<String, String>,
     ) -> BTreeMap<String, Option<String>> {
-        // Release 0.1.1 did not copy these defaults, so their first copy is no change on the source.
+        // A default that is not stored yet is no change on the source.
         let is_local = |name: &String| {
-            INHERITED.contains(&name.as_str())
-                && !before.contains_key(name)
-                && local.contains_key(name)
+            self.defaults.contains(name) && !before.contains_key(name) && local.contains_key(name)
         };
         let changed = before
             .keys()
@@ -129,6 +142,7 @@ mod tests {
         let (source, none) = (
             MirrorSettings {
                 copied: with("1"),
+                defaults: ["segment.ms".to_owned()].into(),
                 ..MirrorSettings::default()
             },
             BTreeMap::new(),
@@ -136,5 +150,14 @@ mod tests {
         assert_eq!(source.changes_since(&none, &none).len(), 1);
         assert_eq!(source.changes_since(&none, &with("2")).len(), 0);
         assert_eq!(source.changes_since(&with("3"), &with("2")).len(), 1);
+        assert_eq!(source.stored(FeatureLevel::MIRRORING), none);
+        assert_eq!(source.stored(FeatureLevel::MIRRORED_DEFAULTS), with("1"));
+
+        let overridden = MirrorSettings {
+            defaults: BTreeSet::new(),
+            ..source
+        };
+        assert_eq!(overridden.changes_since(&none, &with("2")).len(), 1);
+        assert_eq!(overridden.stored(FeatureLevel::MIRRORING), with("1"));
     }
 }

@@ -195,7 +195,7 @@ impl TopicSync<'_> {
             source_id: TopicId(source.id),
             state: self.initial_state(),
             created_ms: now_ms(),
-            settings: settings.copied,
+            settings: settings.stored(self.context.cluster.view().features),
             marks_offsets,
             first_offsets,
             losses: Vec::new(),
@@ -321,10 +321,11 @@ impl TopicSync<'_> {
             ))
             .await?;
         }
-        if settings.copied != mirror.settings {
+        let stored = settings.stored(self.context.cluster.view().features);
+        if stored != mirror.settings {
             let command = MirrorCommand::SettingsCopied {
                 topic: TopicId(topic.id),
-                settings: settings.copied,
+                settings: stored,
             };
             self.context.propose(command).await?;
         }
