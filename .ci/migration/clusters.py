@@ -96,6 +96,12 @@ class Kafka(brokers.Kafka):
         super().__init__(options.tools / "newest/java", options.scratch, dict(settings), auto_create=False)
         cleanup.callback(self.kill)
 
+    def join(self, controller: brokers.Kafka, node_id: int) -> None:
+        """Makes it a broker of another node's cluster. Call it before the first start."""
+        listener = f"PLAINTEXT://{self.bootstrap}"
+        self.settings |= {"node.id": node_id, "process.roles": "broker", "listeners": listener, "advertised.listeners": listener,
+                          "controller.quorum.bootstrap.servers": f"{controller.host}:{controller.controller_port}"}
+
 
 class ClusterClient:
     """What clients can do with either system."""

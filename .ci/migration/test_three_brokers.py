@@ -5,7 +5,6 @@ import contextlib
 from confluent_kafka import Consumer, TopicPartition
 
 from harness import driver
-from harness.ports import HOST
 from harness.report import DEADLINE, Report, until
 from migration import logs
 from migration.clusters import FAST_KAFKA, ClusterClient, Kafka, Target, parser, send, wait_equal
@@ -25,9 +24,7 @@ class Scenario:
     def __init__(self, options, cleanup):
         nodes = [Kafka(options, cleanup, FAST_KAFKA | REPLICATED) for _ in range(3)]
         for number, node in enumerate(nodes[1:], 2):
-            listener = f"PLAINTEXT://{node.bootstrap}"
-            node.settings |= {"node.id": number, "process.roles": "broker", "listeners": listener, "advertised.listeners": listener,
-                              "controller.quorum.bootstrap.servers": f"{HOST}:{nodes[0].controller_port}"}
+            node.join(nodes[0], number)
         self.source = ClusterClient(*(node.start(wait=False) for node in nodes))
         self.target = Target(options, cleanup, self.source.bootstrap)
         for node in nodes:
