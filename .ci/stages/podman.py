@@ -248,7 +248,7 @@ def main() -> None:
         clients = podman_engine.install()
         shutil.rmtree(home, ignore_errors=True)
         subprocess.run([ROOT / "docker/package", home / "image", "--image-only", "--programs", options.logd.resolve().parent], check=True, timeout=600)
-        sys.exit(podman_engine.run_in_namespaces("--clients", str(clients)))
+        sys.exit(podman_engine.run_in_namespaces(*sys.argv, "--clients", str(clients)))
     libraries = podman_engine.shared_libraries(home / "image/logd", home / "image/logctl")
     print(f"the binaries are not static, so the containers mount {', '.join(libraries)}" if libraries else "the binaries are static")
     with podman_engine.start(home, options.clients, libraries) as engine:

@@ -1,4 +1,7 @@
-"""A private Podman service, and Docker's own command-line clients connected to it."""
+"""A private Podman service, and Docker's own command-line clients connected to it.
+
+As a script, it installs them, and runs Python with its arguments in namespaces where the service can be started.
+"""
 
 import contextlib
 import json
@@ -57,6 +60,7 @@ runroot = "/run/containers/storage"
 """
 # A path in the scratch directory can be too long for a socket.
 SOCKET = Path("/run/podman.sock")
+CLIENTS_VARIABLE = "DOCKER_CLIENTS"
 PASSWORD = "a-password-for-ci"
 PROMPT = re.compile(r"Password of .+: \Z")
 
@@ -69,9 +73,9 @@ def install() -> Path:
 
 
 def run_in_namespaces(*arguments: str) -> int:
-    """Runs this script again, with more arguments, in new network, mount and PID namespaces."""
+    """Runs Python with these arguments in new network, mount and PID namespaces."""
     unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-    return subprocess.run([*unshare, "bash", "-c", NAMESPACE_SETUP, "bash", sys.executable, *sys.argv, *arguments]).returncode
+    return subprocess.run([*unshare, "bash", "-c", NAMESPACE_SETUP, "bash", sys.executable, *arguments]).returncode
 
 
 def shared_libraries(*programs: Path) -> list[str]:
@@ -175,3 +179,8 @@ def start(home: Path, clients: Path, libraries: list[str]) -> Iterator[Engine]:
     finally:
         service.kill()
         service.wait()
+
+
+if __name__ == "__main__":
+    os.environ[CLIENTS_VARIABLE] = str(install())
+    sys.exit(run_in_namespaces(*sys.argv[1:]))
