@@ -91,6 +91,7 @@ pub use metadata::mirror_state::{
     MirrorTopic,
 };
 pub use metadata::placement::{PlacementError, PlacementObstacle};
+pub use metadata::producer_ids::tracked_producer_ids;
 pub use metadata::remote::finished_restores;
 pub use metadata::remote_state::{
     ClusterBackup, LossCause, PinnedBucket, RemoteLoss, ReplacedResources, TopicDefinition,

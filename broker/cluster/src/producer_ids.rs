@@ -37,7 +37,10 @@ impl ProducerIdAllocator {
 
     async fn take_producer_id(self: &Arc<Self>) -> Result<i64, ProducerIdError> {
         loop {
-            let first = self.metadata.view().mirrors.first_producer_id;
+            let view = self.metadata.view();
+            let first = view
+                .producer_id_floor
+                .unwrap_or(view.mirrors.first_producer_id);
             if let Some(id) = self.block.lock().find(|id| *id >= first) {
                 return Ok(id);
             }

@@ -10,6 +10,7 @@
 use super::command::{Alteration, Answer, Command, ConfigChange, Refusal};
 use super::level::{AboveLevel, FeatureLevel};
 use super::manual_placement::protect_earlier_placements;
+use super::producer_ids::begin_tracking_producers;
 use super::state::ClusterState;
 use logd_base::config::topic as topic_config;
 use logd_proto::collect::CollectBTree;
@@ -259,6 +260,9 @@ impl ClusterState {
             protect_earlier_placements(self);
         }
         self.features = level;
+        if level >= FeatureLevel::FORGOTTEN_PRODUCERS && self.producer_id_floor.is_none() {
+            begin_tracking_producers(self);
+        }
         // From now on every state says this, even if an older build passed it on.
         for broker in self.brokers.values_mut() {
             broker.features = broker.features.max(level);

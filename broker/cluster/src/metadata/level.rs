@@ -17,7 +17,7 @@
 //! | 13 | tiered storage and backup: their settings and commands, and manifests in partitions |
 //! | 14 | mirroring: links, mirror topics and their log entries |
 //! | 15 | logged expiration and compact state of producers; recorded losses of links and backups; S3 host names in use |
-//! | 16 | catch-up that its receiver paces; checks and repairs of replica placement; topics that a restore left behind |
+//! | 16 | catch-up that its receiver paces; checks and repairs of replica placement; topics that a restore left behind; forgotten producers and the floor of producer IDs |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -104,6 +104,9 @@ impl FeatureLevel {
 
     /// Builds below it forget the topics that a cluster restore left in its source.
     pub const TOPICS_LEFT_BEHIND: Self = Self(16);
+
+    /// Builds below it do not record which producers a partition may have forgotten.
+    pub const FORGOTTEN_PRODUCERS: Self = Self(16);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);

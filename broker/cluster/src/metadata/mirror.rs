@@ -44,6 +44,7 @@ fn apply(state: &mut ClusterState, command: MirrorCommand) -> Result<(), Refusal
                 state.next_producer_id += producer_id_gap;
             }
             links.first_producer_id = state.next_producer_id;
+            state.raise_producer_id_floor();
         }
         MirrorCommand::AlterLink { name, options } => link_mut(state, &name)?.options = options,
         MirrorCommand::DeleteLink { name } => {

@@ -19,6 +19,7 @@ mod manual_placement;
 mod mirror;
 pub(super) mod mirror_state;
 pub(super) mod placement;
+pub(super) mod producer_ids;
 pub(super) mod recoveries;
 pub(super) mod register;
 pub(super) mod remote;

@@ -45,6 +45,7 @@ impl ClusterState {
 pub(super) fn metadata_recovered(state: &mut ClusterState, generation: u32) -> Answer {
     state.generation = state.generation.max(generation);
     state.next_producer_id += PRODUCER_IDS_APART;
+    state.raise_producer_id_floor();
     for topic in state.topics.values_mut() {
         let topic = Arc::make_mut(topic);
         topic.moved.extend(0..topic.partitions.len() as i32);
@@ -84,5 +85,6 @@ pub(super) fn recover(state: &mut ClusterState, forced: Forced) -> Answer {
     topic.manually_placed.remove(&index);
     topic.recoveries.insert(index, recovery);
     Arc::make_mut(&mut state.failovers).remove_partition(forced.topic, index);
+    state.raise_producer_id_floor();
     Answer::Done
 }

@@ -219,6 +219,7 @@ fn restored(
             .extend(cluster.left_behind.clone());
         cluster.merge_into(&mut next);
     }
+    next.raise_producer_id_floor();
     Ok(next)
 }
 
@@ -298,6 +299,7 @@ impl ClusterBackup {
             tombstones: _,
             last_node_id: _,
             epochs_used: _,
+            producer_id_floor: _,
             generation: _,
             applied: _,
         } = source;

@@ -90,6 +90,8 @@ pub struct ClusterState {
     /// Deleted topics, with the brokers on whose disks replicas may still lie.
     pub tombstones: BTreeMap<Uuid, BTreeSet<i32>>,
     pub(crate) next_producer_id: i64,
+    /// Any partition may have lost the history of a producer below it. `None` below feature level 16.
+    pub(crate) producer_id_floor: Option<i64>,
     pub(super) last_node_id: i32,
     /// The highest leader epoch of all topics that were deleted.
     pub(super) epochs_used: i32,
@@ -110,6 +112,8 @@ struct Saved {
     #[serde(default)]
     unreaped: Vec<BTreeSet<i32>>,
     next_producer_id: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    producer_id_floor: Option<i64>,
     #[serde(default)]
     last_node_id: i32,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -271,12 +275,20 @@ impl ClusterState {
         }
     }
 
+    /// Stops tracking the producers that exist (see `producer_ids`). Brokers then replace their blocks of IDs.
+    pub(super) fn raise_producer_id_floor(&mut self) {
+        if let Some(floor) = &mut self.producer_id_floor {
+            *floor = self.next_producer_id;
+        }
+    }
+
     pub(super) fn delete(&mut self, id: Uuid, epoch: i32) -> Answer {
         let Some(topic) = self.topics.remove(&id) else {
             return Answer::Refused(Refusal::UnknownTopic);
         };
         self.epochs_used = self.epochs_used.max(epoch);
         self.names.remove(&topic.name);
+        self.raise_producer_id_floor();
         Arc::make_mut(&mut self.failovers).remove_topic(TopicId(id));
         if !self.remote.is_unused() {
             let remote = Arc::make_mut(&mut self.remote);
@@ -306,6 +318,7 @@ impl ClusterState {
             tombstones: self.tombstones.keys().copied().map(TopicId).collect(),
             unreaped: self.tombstones.values().cloned().collect(),
             next_producer_id: self.next_producer_id,
+            producer_id_floor: self.producer_id_floor,
             last_node_id: self.last_node_id,
             epochs_used: self.epochs_used,
             duties: self.duties.clone(),
@@ -343,6 +356,7 @@ impl ClusterState {
             cluster: saved.cluster,
             tombstones: tombstones.collect(),
             next_producer_id: saved.next_producer_id,
+            producer_id_floor: saved.producer_id_floor,
             last_node_id: saved
                 .last_node_id
                 .max(everybody.last().copied().unwrap_or(UNASSIGNED)),
