@@ -122,6 +122,7 @@ struct Handles {
     panics: Counter,
     sequence_gaps: Counter,
     sequences_late: Counter,
+    producers_resumed: Counter,
     storage_commit: Histogram,
     storage_sync: Histogram,
     storage_commits: Counter,
@@ -227,6 +228,7 @@ impl Handles {
             partition_forced: counter(r, &PARTITION_FORCED_RECOVERIES, &[]),
             sequence_gaps: counter(r, &PARTITION_SEQUENCES_REFUSED, &["gap"]),
             sequences_late: counter(r, &PARTITION_SEQUENCES_REFUSED, &["late"]),
+            producers_resumed: counter(r, &PARTITION_PRODUCERS_RESUMED, &[]),
             storage_commit: h.register(&STORAGE_COMMIT_SECONDS, &[]),
             storage_sync: h.register(&STORAGE_SYNC_SECONDS, &[]),
             storage_commits: counter(r, &STORAGE_COMMITS, &[]),
@@ -446,6 +448,11 @@ pub fn panicked() {
 /// A partition was recovered by force from the replica here.
 pub fn partition_forced() {
     CORE.handles.partition_forced.increment(1);
+}
+
+/// A producer that its partition may have forgotten has continued above sequence 0.
+pub fn producer_resumed() {
+    CORE.handles.producers_resumed.increment(1);
 }
 
 /// A batch was refused for its sequence: it leaves a gap, or is a late copy of one from long ago.

@@ -126,6 +126,8 @@ declare_metrics! {
     PARTITION_FORCED_RECOVERIES: Counter = "logd_partition_forced_recoveries_total";
     /// batches of idempotent producers rejected as out of order: after a missing sequence number (gap), or older than the retained producer state (late)
     PARTITION_SEQUENCES_REFUSED: Counter = "logd_partition_sequences_refused_total", labels ["place"];
+    /// times that a possibly forgotten producer continued above sequence 0, so that the partition could not verify its earlier batches
+    PARTITION_PRODUCERS_RESUMED: Counter = "logd_partition_producers_resumed_total";
     /// idempotent producers with state on this broker
     PRODUCERS: Gauge = "logd_producers";
 

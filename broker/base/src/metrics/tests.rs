@@ -19,6 +19,7 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     }
     batch_repacked(Duration::from_micros(1), Duration::from_millis(2));
     sequence_refused(true);
+    producer_resumed();
     set_balancer_state(None);
     raft_proposed();
     raft_committed(Duration::from_millis(1));
