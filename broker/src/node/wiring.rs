@@ -55,6 +55,9 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
     let view = cluster.watch();
     let has_producer_formats: crate::partition::FeatureGate =
         Arc::new(move || view.borrow().features >= FeatureLevel::PRODUCER_EXPIRATION);
+    let view = cluster.watch();
+    let tracked_producer_ids: crate::partition::TrackedProducerIds =
+        Arc::new(move || crate::cluster::tracked_producer_ids(&view.borrow()));
     let brokers = cluster.clone();
     let node_of = Arc::new(move |disk| brokers.view().node_of(disk));
     Arc::new(move |topic: &Topic, index: i32| PartitionSpec {
@@ -83,6 +86,7 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
         config: Arc::new(topic.config.over(&settings.snapshot().topics)),
         producer_expiration_ms: producer_expiration_ms.clone(),
         has_producer_formats: has_producer_formats.clone(),
+        tracked_producer_ids: tracked_producer_ids.clone(),
         clock: clock.clone(),
     })
 }

@@ -55,6 +55,7 @@ mod permission_traps;
 mod permissions;
 mod placement;
 mod produce_rules;
+mod producer_sequences;
 mod protocol_traps;
 mod proxy_protocol;
 mod quota_requests;

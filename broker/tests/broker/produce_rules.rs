@@ -136,6 +136,10 @@ async fn trap_19_a_batch_sent_again_is_answered_as_the_first_time_also_after_kil
             );
             assert_eq!(again.log_append_time_ms, before.log_append_time_ms);
         }
+        for _ in 0..5 {
+            let early = &produced(&mut socket, &numbered(0, 7)).await[0];
+            assert_eq!(early.error_code, ErrorCode::NotEnoughReplicas.code());
+        }
         let gap = &produced(&mut socket, &numbered(0, 7)).await[0];
         assert_eq!(gap.error_code, ErrorCode::OutOfOrderSequenceNumber.code());
     }

@@ -32,7 +32,7 @@ pub enum AppendError {
         current: i16,
     },
     /// Both are -1 for a non-idempotent producer.
-    #[error("{}a batch{} that comes before this one was refused; send both again",
+    #[error("{}a batch{} that comes before this one is missing; send both again",
         if *.producer_id < 0 { String::new() } else { format!("producer {producer_id}: ") },
         if *.missing < 0 { String::new() } else { format!(" (sequence {missing})") })]
     RetryInOrder { producer_id: i64, missing: i32 },

@@ -40,6 +40,8 @@ mod damage_tests;
 #[cfg(test)]
 mod ordering_tests;
 #[cfg(test)]
+mod sequence_tests;
+#[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod transactions_tests;
@@ -72,7 +74,9 @@ pub use registry::Registry;
 pub use replica::{Leadership, LogOffsets, MirrorPhase, NodeOf, epoch_of};
 pub use retention::keep as keep_retention;
 pub use scrub::keep as keep_scrubbed;
-pub use state::{Clock, Expiration, FeatureGate, OpenTransaction, PartitionState};
+pub use state::{
+    Clock, Expiration, FeatureGate, OpenTransaction, PartitionState, TrackedProducerIds,
+};
 pub use tier::{LocalTier, RestoredLog, promote_survivor};
 pub use timestamps::{LogPosition, record_timestamps};
 pub use write::{
@@ -140,6 +144,7 @@ pub struct PartitionSpec {
     pub producer_expiration_ms: Expiration,
     /// Whether all brokers read compact producer state, and expirations in the log.
     pub has_producer_formats: FeatureGate,
+    pub tracked_producer_ids: TrackedProducerIds,
     pub clock: Clock,
 }
 
@@ -174,7 +179,7 @@ impl Partition {
     pub async fn open(spec: PartitionSpec, disk: Disk, log: Log) -> Result<Arc<Self>, OpenError> {
         log.set_options(spec.config.log_options());
         let progress = CommitProgress::new();
-        let writes = Arc::new(Mutex::new(WriteState::new(log.bounds().end_offset)));
+        let writes = Arc::new(Mutex::new(WriteState::default()));
         let activity = Arc::new(WriteActivity::new(spec.topic_id, spec.index));
         let observers = (writes.clone(), progress.clone(), activity.clone());
         let group = GroupSpec {
@@ -205,6 +210,7 @@ impl Partition {
             spec.clock,
             expiration,
             spec.has_producer_formats,
+            spec.tracked_producer_ids,
         );
         let replica = Arc::new(LocalReplica {
             raft: Group::open(group, log.clone(), state).await?,

@@ -217,16 +217,16 @@ async fn histories_keep_their_order_and_their_responses() {
         }
     }
     let expected = [
-        ("appended", 2631),
-        ("duplicate", 984),
+        ("appended", 2624),
+        ("duplicate", 995),
         ("fenced coordinator", 22),
         ("fenced producer", 122),
         ("marker", 575),
-        ("out of order", 565),
+        ("out of order", 32),
         ("outside transaction", 43),
-        ("retriable", 1026),
-        ("retry in order", 1160),
-        ("transaction ended", 69),
+        ("retriable", 1024),
+        ("retry in order", 1692),
+        ("transaction ended", 68),
     ];
     assert_eq!(counts, BTreeMap::from(expected));
 }

@@ -97,8 +97,8 @@ impl Registry {
         all
     }
 
-    /// Notes a batch that found no open replica, or timed out before it reached one. The replica would otherwise take the
-    /// producer's next batch for its first, and refuse this one for good.
+    /// Notes a batch that found no open replica, or timed out before it reached one. If the producer may be
+    /// forgotten, nothing else tells the replica that this batch is missing.
     pub fn note_early_batch(&self, topic: Uuid, index: i32, header: &BatchHeader) {
         let Some(source) = BatchSequence::of(header).map(BatchSource::Idempotent) else {
             return;

@@ -8,8 +8,8 @@
 use super::cursor::ReplayCursors;
 use super::manifest::Manifest;
 use super::producer::{
-    ActiveProducer, BatchSequence, CommittedState, MarkerRequest, ProducerFormat, ProducerStates,
-    ProducerTransaction, TransactionStates,
+    ActiveProducer, BatchSequence, CommittedState, ForgottenProducers, MarkerRequest,
+    ProducerFormat, ProducerStates, ProducerTransaction, TransactionStates,
 };
 use super::write_meter::WriteMeter;
 use crate::raft::{Apply, Committed, ControlKind, EntryKind, Proposal};
@@ -19,6 +19,7 @@ use logd_storage::{EntryId, Log};
 use parking_lot::Mutex;
 use prost::Message;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use tokio::sync::{Notify, watch};
@@ -53,6 +54,8 @@ const STATE_WITH_MANIFEST: u8 = 3;
 const STATE_WITH_MIRROR_END: u8 = 4;
 /// Directly before a state of version 1 or 2 whose producers have the compact format.
 const STATE_WITH_COMPACT_PRODUCERS: u8 = 5;
+/// The forgotten producers, followed by a state of an earlier version. Only where there are any; needs feature level 16.
+const STATE_WITH_FORGOTTEN_PRODUCERS: u8 = 6;
 
 /// Milliseconds since the epoch, from whoever owns the clock.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
@@ -62,6 +65,9 @@ pub type Expiration = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// Whether the cluster has reached a feature level, asked each time.
 pub type FeatureGate = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// The producers that a partition cannot have forgotten without recording it, asked each time. Empty below feature level 16.
+pub type TrackedProducerIds = Arc<dyn Fn() -> Range<i64> + Send + Sync>;
 
 /// An open transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -201,6 +207,9 @@ pub struct PartitionState {
     clock: Clock,
     producer_expiration_ms: Expiration,
     has_producer_formats: FeatureGate,
+    tracked_producer_ids: TrackedProducerIds,
+    /// A restored state has proved feature level 16, which this broker's metadata may not show yet.
+    has_restored_forgotten: bool,
     /// When silent producers are looked for next.
     expire_at_ms: i64,
     /// Producers may have expired since the last [`EXPIRE_PRODUCERS`].
@@ -214,6 +223,7 @@ impl PartitionState {
         clock: Clock,
         producer_expiration_ms: Expiration,
         has_producer_formats: FeatureGate,
+        tracked_producer_ids: TrackedProducerIds,
     ) -> Self {
         // Everything above the log start is worth keeping, even if it has left the Raft log.
         log.set_floor(0);
@@ -225,6 +235,8 @@ impl PartitionState {
             clock,
             producer_expiration_ms,
             has_producer_formats,
+            tracked_producer_ids,
+            has_restored_forgotten: false,
             expire_at_ms: 0,
             has_unlogged_expirations: false,
         }
@@ -242,7 +254,7 @@ impl PartitionState {
         CommittedState {
             producers: &self.producers,
             transactions: &self.transactions,
-            high_watermark: self.progress.high_watermark(),
+            tracked_ids: &*self.tracked_producer_ids,
         }
     }
 
@@ -474,6 +486,18 @@ impl PartitionState {
         }
     }
 
+    fn with_forgotten(&self, forgotten: &ForgottenProducers, state: Bytes) -> Bytes {
+        let has_level = || self.has_restored_forgotten || !(self.tracked_producer_ids)().is_empty();
+        if forgotten.is_empty() || !has_level() {
+            return state;
+        }
+        let mut out = BytesMut::new();
+        out.put_u8(STATE_WITH_FORGOTTEN_PRODUCERS);
+        forgotten.encode(&mut out);
+        out.put_slice(&state);
+        out.freeze()
+    }
+
     fn raise_log_start(&self, to: i64) {
         if self.progress.log_start.fetch_max(to, Ordering::AcqRel) < to {
             self.progress.cursors.clear();
@@ -517,10 +541,12 @@ impl Apply for PartitionState {
             &self.producers,
             &self.transactions,
         );
-        with_mirror_end(self.progress.mirror_end(), state)
+        let state = with_mirror_end(self.progress.mirror_end(), state);
+        self.with_forgotten(&self.producers.forgotten, state)
     }
 
     fn restore(&mut self, mut state: Bytes, _applied: Option<EntryId>) -> io::Result<()> {
+        let forgotten = take_forgotten(&mut state)?;
         let mirror_end = take_mirror_end(&mut state)?;
         self.progress
             .mirror_end
@@ -531,6 +557,8 @@ impl Apply for PartitionState {
         self.progress.cursors.clear();
         self.progress.set_manifest(manifest);
         self.producers = producers;
+        self.has_restored_forgotten |= !forgotten.is_empty();
+        self.producers.forgotten = forgotten;
         self.transactions = transactions;
         self.has_unlogged_expirations = high_watermark > log_start;
         self.keep_storable();
@@ -565,7 +593,8 @@ impl Apply for PartitionState {
         // The command that moved the log start beyond `end` is replayed after the snapshot, unless it was a manifest.
         let log_start = manifest.map_or(log_start.min(end), |_| log_start);
         let state = encode(manifest, end, log_start, &producers, &transactions);
-        with_mirror_end(self.progress.mirror_end().filter(|at| *at <= end), state)
+        let state = with_mirror_end(self.progress.mirror_end().filter(|at| *at <= end), state);
+        self.with_forgotten(&producers.forgotten, state)
     }
 }
 
@@ -607,6 +636,15 @@ fn with_mirror_end(end: Option<i64>, state: Bytes) -> Bytes {
     }
 }
 
+fn take_forgotten(state: &mut Bytes) -> io::Result<ForgottenProducers> {
+    if state.first() != Some(&STATE_WITH_FORGOTTEN_PRODUCERS) {
+        return Ok(ForgottenProducers::default());
+    }
+    state.advance(1);
+    let why = "a partition's captured state has invalid ranges of forgotten producers";
+    ForgottenProducers::decode(state).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, why))
+}
+
 fn take_mirror_end(state: &mut Bytes) -> io::Result<Option<i64>> {
     if state.first() != Some(&STATE_WITH_MIRROR_END) {
         return Ok(None);
@@ -640,7 +678,7 @@ fn decode(mut state: Bytes) -> io::Result<(i64, i64, ProducerStates, Transaction
     let version = state.try_get_u8().map_err(|_| damaged())?;
     if !(STATE_VERSION..=STATE_WITH_TRANSACTIONS).contains(&version) {
         let why = format!(
-            "captured state of version {version}, this broker reads up to {STATE_WITH_COMPACT_PRODUCERS}"
+            "captured state of version {version}, this broker reads up to {STATE_WITH_FORGOTTEN_PRODUCERS}"
         );
         return Err(io::Error::new(io::ErrorKind::Unsupported, why));
     }

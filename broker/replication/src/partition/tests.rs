@@ -128,7 +128,7 @@ async fn a_duplicate_of_what_is_in_the_air_is_answered_with_where_that_lands() {
 async fn a_gap_is_refused_only_once_nothing_flies_before_it() {
     let (_dir, partition) = open().await;
     let first = partition.writer().append(numbered(9, 0)).await.unwrap();
-    let gap = produce(&partition, numbered(9, 7)).await;
+    let (_, gap) = produce_with_retries(&partition, numbered(9, 7)).await;
     let expected = AppendError::OutOfOrderSequence {
         producer_id: 9,
         found: 7,
@@ -146,6 +146,20 @@ pub(super) async fn produce(
     match partition.writer().append(batch).await {
         Ok(appending) => outcome(appending).await,
         Err(refused) => Err(refused),
+    }
+}
+
+/// The number of retries that the partition asks for, and the final outcome.
+pub(super) async fn produce_with_retries(
+    partition: &Arc<Partition>,
+    batch: ValidBatch,
+) -> (usize, Result<Appended, AppendError>) {
+    let mut retries = 0;
+    loop {
+        match produce(partition, batch.clone()).await {
+            Err(AppendError::RetryInOrder { .. }) if retries < 20 => retries += 1,
+            outcome => return (retries, outcome),
+        }
     }
 }
 
@@ -172,7 +186,7 @@ async fn what_comes_behind_a_batch_that_was_refused_is_sent_back_and_not_called_
         let there = produce(&partition, numbered(9, again)).await.unwrap();
         assert_eq!(there.base_offset, i64::from(again));
     }
-    let gap = produce(&partition, numbered(9, 7)).await;
+    let (_, gap) = produce_with_retries(&partition, numbered(9, 7)).await;
     assert!(matches!(
         gap,
         Err(AppendError::OutOfOrderSequence { expected: 4, .. })
@@ -422,4 +436,9 @@ async fn producers_are_known_after_power_goes_right_behind_a_purge() {
         let again = produce(&partition, numbered(producer, 0)).await.unwrap();
         assert_eq!((again.base_offset, again.duplicate_of), (offset, Some(5)));
     }
+    let (_, new) = produce_with_retries(&partition, numbered(12, 1)).await;
+    assert!(matches!(
+        new,
+        Err(AppendError::OutOfOrderSequence { expected: 0, .. })
+    ));
 }

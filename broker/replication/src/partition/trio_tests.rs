@@ -22,7 +22,7 @@ impl Trio {
     }
 
     /// Makes replica 2 the leader, and returns it once it serves.
-    async fn transfer_to_second(&self) -> &Arc<Partition> {
+    pub(super) async fn transfer_to_second(&self) -> &Arc<Partition> {
         let transfer = self.leader.transfer_leadership(&[], |disk| disk == 2);
         timeout(TIMEOUT, transfer).await.unwrap().unwrap();
         let (_, next) = &self.others[0];

@@ -13,6 +13,11 @@ pub(super) fn next_sequence(sequence: i32) -> i32 {
     }
 }
 
+/// Sequences wrap, so half of them precede any given one.
+pub(super) fn precedes(sequence: i32, other: i32) -> bool {
+    (1..1 << 30).contains(&(other.wrapping_sub(sequence) & i32::MAX))
+}
+
 /// A committed batch, with what the response to a duplicate needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchMetadata {

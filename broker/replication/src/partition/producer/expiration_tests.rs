@@ -19,26 +19,33 @@ fn ids(producers: &ProducerStates) -> Vec<i64> {
     producers.active().iter().map(|p| p.id).collect()
 }
 
+fn forgotten(producers: &ProducerStates) -> Vec<i64> {
+    (0..20)
+        .filter(|id| producers.forgotten.contains(*id))
+        .collect()
+}
+
 fn reloaded(producers: &ProducerStates) -> ProducerStates {
     let mut out = BytesMut::new();
     producers.encode(&mut out);
     let decoded = ProducerStates::decode(&mut out.freeze(), producers.format()).unwrap();
     ProducerStates {
         limits: producers.limits,
+        forgotten: producers.forgotten.clone(),
         ..decoded
     }
 }
 
 /// The state of a new replica, which applies the whole log, or a snapshot and the rest, in one instant.
 fn new_replica(leader: &Partition, snapshot: Option<EntryId>) -> PartitionState {
-    replay(leader, snapshot, Arc::new(|| DAY_MS), true)
+    replay(leader, snapshot, Arc::new(|| DAY_MS), 16)
 }
 
 fn replay(
     leader: &Partition,
     snapshot: Option<EntryId>,
     clock: Clock,
-    is_level_15: bool,
+    level: u32,
 ) -> PartitionState {
     let log = &leader.replica.log;
     let mut state = PartitionState::new(
@@ -46,7 +53,8 @@ fn replay(
         CommitProgress::new(),
         clock,
         Arc::new(|| 1_000),
-        Arc::new(move || is_level_15),
+        Arc::new(move || level >= 15),
+        Arc::new(move || 0..if level >= 16 { i64::MAX } else { 0 }),
     );
     if let Some(point) = snapshot {
         let bytes = leader.raft().with_owner(|state| state.snapshot_at(point));
@@ -100,6 +108,7 @@ fn a_stored_state_above_the_limits_keeps_active_producers_and_open_transactions(
     assert!(producers.is_oversized(&open));
     producers.evict_earliest(&open);
     assert_eq!(ids(&producers), [1, 4, 5, 6, 7]);
+    assert_eq!(forgotten(&producers), [0, 2, 3]);
     for (now, left) in [
         (ACTIVE_MS + 4, &[1, 5, 6, 7][..]),
         (DAY_MS, &[1, 6, 7]),
@@ -207,7 +216,7 @@ async fn below_level_15_state_and_command_are_those_of_earlier_releases() {
     let (_dir, leader, now) = open_with_clock().await;
     produce(&leader, numbered(8, 0)).await.unwrap();
     let clock = now.clone();
-    let held = replay(&leader, None, Arc::new(move || clock.load(Relaxed)), false);
+    let held = replay(&leader, None, Arc::new(move || clock.load(Relaxed)), 14);
     assert_eq!(held.capture()[0], 1);
     assert!(held.expiration_command().is_none());
     now.store(1_000, Relaxed);
@@ -215,6 +224,33 @@ async fn below_level_15_state_and_command_are_those_of_earlier_releases() {
         held.expiration_command().map(|c| c.kind),
         Some(EntryKind::Control(LOG_START))
     );
+}
+
+#[tokio::test]
+async fn forgotten_producers_survive_replays_snapshots_and_checkpoints_from_level_16() {
+    let (_dir, leader, now) = open_with_clock().await;
+    produce(&leader, numbered(8, 0)).await.unwrap();
+    let before = leader.replica.log.bounds().last;
+    now.store(DAY_MS, Relaxed);
+    produce(&leader, numbered(9, 0)).await.unwrap();
+    leader.writer().expire_producers().await.unwrap();
+    let after = leader.replica.log.bounds().last;
+    // The last replica's metadata lags behind the snapshot that it receives.
+    for (snapshot, level) in [(None, 16), (before, 16), (after, 16), (after, 15)] {
+        let mut replica = replay(&leader, snapshot, Arc::new(|| DAY_MS), level);
+        replica.restore(replica.capture(), after).unwrap();
+        assert_eq!(ids(replica.producers()), [9]);
+        let forgotten = &replica.producers().forgotten;
+        assert!(
+            forgotten.contains(8) && !forgotten.contains(10),
+            "{snapshot:?}"
+        );
+    }
+    let held = replay(&leader, None, Arc::new(|| DAY_MS), 15);
+    assert_eq!(forgotten(held.producers()), [8]);
+    for state in [held.capture(), held.snapshot_at(after.unwrap())] {
+        assert_eq!(state[..2], [5, 1], "the versions that level 15 reads");
+    }
 }
 
 #[tokio::test]
@@ -235,6 +271,14 @@ async fn an_expiration_before_a_restart_is_still_logged() {
 async fn an_expired_producer_continues_at_any_sequence() {
     let (_dir, leader, now) = open_with_clock().await;
     for (offset, first) in (0..).zip([0, 0, 5]) {
+        if first > 0 {
+            assert!(
+                produce(&leader, numbered(9, first))
+                    .await
+                    .unwrap_err()
+                    .is_retriable()
+            );
+        }
         assert_eq!(
             produce(&leader, numbered(9, first))
                 .await
@@ -261,6 +305,7 @@ async fn a_promoted_mirror_keeps_no_epoch_of_the_transactions_that_it_aborts() {
     for snapshot in points.chain([None]) {
         let replica = new_replica(&leader, snapshot);
         assert_eq!(replica.producers().len(), 0, "{snapshot:?}");
+        assert_eq!(forgotten(replica.producers()), [7, 8], "{snapshot:?}");
         assert_eq!(
             replica.committed().transactions.of(7),
             ProducerTransaction::NEW

@@ -90,11 +90,6 @@ impl InFlightBatches {
         batches.back().map(|batch| batch.sequence)
     }
 
-    /// Whether the producer is known to have had a batch proposed in this term. A sweep forgets idle producers.
-    pub fn has_proposed(&self, producer_id: i64) -> bool {
-        self.by_id.contains_key(&producer_id)
-    }
-
     /// The epoch of a producer whose last in-flight batch is transactional.
     pub fn transaction_epoch(&self, producer_id: i64) -> Option<i16> {
         let last = self.by_id.get(&producer_id)?.back()?.sequence;
@@ -155,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_producer_may_begin_midway() {
+    fn a_producer_without_state_is_unknown_above_sequence_0() {
         assert_eq!(
             InFlightBatches::default().check(1, &ProducerStates::default(), &seq(3, 77, 1)),
             SequenceMatch::UnknownProducer
@@ -190,7 +185,7 @@ mod tests {
         ]);
         assert_eq!(
             InFlightBatches::default().check(1, &p, &seq(0, 0, 1)),
-            SequenceMatch::OutOfOrder { expected: 6 }
+            SequenceMatch::Behind { expected: 6 }
         );
         assert!(matches!(
             InFlightBatches::default().check(1, &p, &seq(0, 1, 1)),
@@ -204,7 +199,7 @@ mod tests {
         let mut f = InFlightBatches::default();
         assert_eq!(
             f.check(1, &p, &seq(2, 4, 1)),
-            SequenceMatch::OutOfOrder { expected: 0 }
+            SequenceMatch::Ahead { expected: 0 }
         );
         assert_eq!(f.check(1, &p, &seq(2, 0, 1)), SequenceMatch::Next);
         assert_eq!(
@@ -251,7 +246,7 @@ mod tests {
         let applied = committed(&[(0, 0, 1), (0, 1, 1), (0, 2, 1), (0, 3, 1), (0, 4, 1)]);
         assert_eq!(
             f.check(1, &applied, &seq(0, 9, 1)),
-            SequenceMatch::OutOfOrder { expected: 5 }
+            SequenceMatch::Ahead { expected: 5 }
         );
         assert!(matches!(
             f.check(1, &applied, &seq(0, 2, 1)),
@@ -322,7 +317,7 @@ mod tests {
         assert_eq!(f.check(0, &p, &seq(0, 1, 1)), SequenceMatch::Undecided);
         refusal.set();
         let gap = f.check(0, &p, &seq(0, 2, 1));
-        assert_eq!(gap, SequenceMatch::OutOfOrder { expected: 1 });
+        assert_eq!(gap, SequenceMatch::Ahead { expected: 1 });
         assert_eq!(f.check(0, &p, &seq(0, 1, 1)), SequenceMatch::Next);
     }
 

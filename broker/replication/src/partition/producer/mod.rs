@@ -7,12 +7,14 @@ mod entry;
 mod expiration;
 #[cfg(test)]
 mod expiration_tests;
+mod forgotten;
+mod gaps;
 mod in_flight;
-mod leader_change;
 mod limits;
 mod marker;
+#[cfg(test)]
+mod model_tests;
 mod non_idempotent;
-mod rejected;
 mod sequencer;
 #[cfg(test)]
 mod sequencer_tests;
@@ -21,6 +23,7 @@ mod transaction_tracker;
 mod transactions;
 
 pub use codec::ProducerFormat;
+pub use forgotten::ForgottenProducers;
 pub use marker::{MarkerDecision, MarkerRequest};
 pub(super) use non_idempotent::BatchOrigin;
 pub(super) use sequencer::{

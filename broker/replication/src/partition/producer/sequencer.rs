@@ -1,16 +1,16 @@
 //! Decides whether a batch or a transaction marker may be proposed now.
 //!
+//! - A success means that the batch and its predecessors are stored, unless the partition may have forgotten the producer.
 //! - A producer's batches are checked in the order of their arrival. One that overtook a deferred batch would look like a
 //!   gap, and clients treat a gap that they did not cause as fatal.
 //! - A transaction's first batch needs the coordinator's verification, which holds for that transaction and term only.
 //! - A marker follows its producer's in-flight batches, and that producer's next batch waits for the marker's outcome.
 
 use super::entry::BatchMetadata;
+use super::gaps::{GapDecision, SequenceGaps};
 use super::in_flight::InFlightBatches;
-use super::leader_change::LeaderChangeGrace;
 use super::marker::{MarkerDecision, MarkerRequest};
 use super::non_idempotent::{BatchOrigin, NonIdempotentOrder};
-use super::rejected::RejectedBatches;
 use super::state::{BatchSequence, ProducerStates, SequenceMatch};
 use super::transaction_tracker::{ANY_TRANSACTION, TransactionTracker};
 use super::transactions::TransactionStates;
@@ -18,17 +18,24 @@ use crate::partition::append_error::{AppendError, VerificationError};
 use crate::raft::{DiskId, Refusal, Role};
 use logd_proto::record_batch::Marker;
 use std::collections::{BTreeSet, HashSet};
+use std::ops::Range;
 use tokio::time::Instant;
 
 /// The replicated state of a partition at one applied index.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct CommittedState<'a> {
     pub producers: &'a ProducerStates,
     pub transactions: &'a TransactionStates,
-    pub high_watermark: i64,
+    /// From the metadata: any other producer's history may be lost without a record.
+    pub tracked_ids: &'a dyn Fn() -> Range<i64>,
 }
 
 impl CommittedState<'_> {
+    fn may_have_forgotten(&self, producer_id: i64) -> bool {
+        self.producers.forgotten.contains(producer_id)
+            || !(self.tracked_ids)().contains(&producer_id)
+    }
+
     /// The epoch of a producer that has an open transaction.
     fn transaction_epoch(&self, producer_id: i64) -> Option<i16> {
         let is_open = self.transactions.has_open(producer_id);
@@ -88,6 +95,10 @@ pub enum SequenceCheck {
         verify: bool,
     },
     Reject(AppendError),
+    /// Respond with this retriable error, but not before the given time.
+    RejectAt(Instant, AppendError),
+    /// A duplicate if an earlier term's log has the same batch. Otherwise respond with this error.
+    SearchLog(AppendError),
 }
 
 #[derive(Debug)]
@@ -100,13 +111,12 @@ pub enum MarkerCheck {
     Reject(AppendError),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ProducerSequencer {
     in_flight: InFlightBatches,
     deferred: BTreeSet<WaitTicket>,
     arrivals: u64,
-    rejected: RejectedBatches,
-    leader_change: LeaderChangeGrace,
+    gaps: SequenceGaps,
     non_idempotent: NonIdempotentOrder,
     transactions: TransactionTracker,
     /// The producers whose marker is being written.
@@ -114,19 +124,6 @@ pub struct ProducerSequencer {
 }
 
 impl ProducerSequencer {
-    pub fn new(log_end_offset: i64) -> Self {
-        Self {
-            in_flight: InFlightBatches::default(),
-            deferred: BTreeSet::new(),
-            arrivals: 0,
-            rejected: RejectedBatches::default(),
-            leader_change: LeaderChangeGrace::new(log_end_offset),
-            non_idempotent: NonIdempotentOrder::default(),
-            transactions: TransactionTracker::default(),
-            pending_markers: HashSet::new(),
-        }
-    }
-
     /// Checks an idempotent producer's batch, for the leader that serves in `term`.
     pub fn check(
         &mut self,
@@ -143,36 +140,33 @@ impl ProducerSequencer {
         let found = self.in_flight.check(term, committed.producers, batch);
         // Their connection may poll them, and so call `on_rejected`, only after this batch is queued.
         for lost in self.in_flight.take_lost() {
-            self.rejected.insert(&lost, now);
+            self.gaps.on_failed(&lost, now);
         }
-        let missing = self
-            .leader_change
-            .missing(found, batch, committed.high_watermark, now)
-            .or_else(|| self.rejected.missing(found, batch, now))
-            .or_else(|| self.may_skip_first_batch(found, request, now).then_some(0));
-        if let Some(missing) = missing {
-            return SequenceCheck::Reject(AppendError::RetryInOrder {
-                producer_id,
-                missing,
-            });
-        }
+        // With a new epoch in each transaction, no producer continues one that the partition has forgotten.
+        let bumps_epoch = request.verification.is_some_and(|v| v.bumps_epoch);
         match found {
-            SequenceMatch::Next | SequenceMatch::UnknownProducer
-                if !committed
-                    .producers
-                    .admits(producer_id, committed.transactions) =>
-            {
-                SequenceCheck::Reject(AppendError::TooManyProducers)
+            SequenceMatch::Next => {
+                self.gaps.on_expected(producer_id);
+                self.check_admission(request, term, committed, now)
             }
-            SequenceMatch::Next | SequenceMatch::UnknownProducer => {
-                self.check_transaction(request, term, committed, now)
+            SequenceMatch::UnknownProducer
+                if !bumps_epoch && committed.may_have_forgotten(producer_id) =>
+            {
+                match self.gaps.check_forgotten(batch, term, now) {
+                    GapDecision::RetryAt(at) => retry_in_order(batch, 0, at, now),
+                    GapDecision::Confirmed => self.check_admission(request, term, committed, now),
+                }
+            }
+            SequenceMatch::UnknownProducer => self.reject_gap(batch, 0, term, now),
+            SequenceMatch::Ahead { expected } => self.reject_gap(batch, expected, term, now),
+            SequenceMatch::Behind { expected } => {
+                SequenceCheck::SearchLog(out_of_order(batch, expected))
             }
             SequenceMatch::Undecided => self.defer(request, false, now),
             SequenceMatch::Duplicate(original) => {
-                self.rejected.remove(batch);
+                self.gaps.on_accepted(batch);
                 SequenceCheck::Duplicate(original)
             }
-            SequenceMatch::OutOfOrder { expected } => out_of_order(batch, expected),
             SequenceMatch::Fenced { current } => {
                 SequenceCheck::Reject(AppendError::InvalidProducerEpoch {
                     producer_id,
@@ -183,25 +177,21 @@ impl ProducerSequencer {
         }
     }
 
-    /// Whether a producer that begins midway may have sent its first batch to another broker, or before the topic existed here.
-    /// librdkafka would take this batch's success as an acknowledgement of that one. Producers retry in order, so a batch that
-    /// returns after a rejection is their earliest.
-    fn may_skip_first_batch(
-        &self,
-        found: SequenceMatch,
-        request: &SequenceRequest,
+    fn reject_gap(
+        &mut self,
+        batch: &BatchSequence,
+        expected: i32,
+        term: u64,
         now: Instant,
-    ) -> bool {
-        let batch = &request.sequence;
-        found == SequenceMatch::UnknownProducer
-            && !self.in_flight.has_proposed(batch.producer_id)
-            && !self.rejected.contains(batch, now)
-            // `check_transaction` rejects such a batch for good.
-            && !request.verification.is_some_and(|v| v.bumps_epoch)
+    ) -> SequenceCheck {
+        match self.gaps.check(batch, term, now) {
+            GapDecision::RetryAt(at) => retry_in_order(batch, expected, at, now),
+            GapDecision::Confirmed => SequenceCheck::Reject(out_of_order(batch, expected)),
+        }
     }
 
-    /// Checks a batch whose sequence is correct against its producer's transaction.
-    fn check_transaction(
+    /// Checks a batch whose sequence is correct against the limit of producers, and against its producer's transaction.
+    fn check_admission(
         &mut self,
         request: &SequenceRequest,
         term: u64,
@@ -210,6 +200,12 @@ impl ProducerSequencer {
     ) -> SequenceCheck {
         let batch = &request.sequence;
         let producer_id = batch.producer_id;
+        if !committed
+            .producers
+            .admits(producer_id, committed.transactions)
+        {
+            return SequenceCheck::Reject(AppendError::TooManyProducers);
+        }
         if !batch.transactional && !committed.transactions.any() {
             return SequenceCheck::Append;
         }
@@ -227,7 +223,7 @@ impl ProducerSequencer {
             return SequenceCheck::Append;
         };
         if verification.bumps_epoch && batch.first != 0 {
-            return out_of_order(batch, 0);
+            return SequenceCheck::Reject(out_of_order(batch, 0));
         }
         match verification
             .verified
@@ -256,8 +252,7 @@ impl ProducerSequencer {
 
     fn defer(&mut self, request: &SequenceRequest, verify: bool, now: Instant) -> SequenceCheck {
         let ticket = request.ticket.unwrap_or_else(|| {
-            // The request may time out while it waits. The gap that this leaves is not the producer's fault.
-            self.rejected.insert(&request.sequence, now);
+            self.gaps.on_deferred(&request.sequence, now);
             self.arrivals += 1;
             WaitTicket {
                 producer_id: request.sequence.producer_id,
@@ -287,22 +282,24 @@ impl ProducerSequencer {
         self.deferred.remove(&ticket);
     }
 
-    pub fn on_proposed(&mut self, batch: BatchSequence, refusal: Refusal) {
+    /// Returns whether a possibly forgotten producer resumes with this batch.
+    pub fn on_proposed(&mut self, batch: BatchSequence, refusal: Refusal) -> bool {
         self.in_flight.insert(batch, refusal);
-        self.rejected.remove(&batch);
+        self.gaps.on_accepted(&batch)
     }
 
     /// A batch failed with a retriable error: those that its producer has sent since must not overtake the retry.
+    /// Not for an idempotent batch that [`Self::check`] rejected for its sequence.
     pub fn on_rejected(&mut self, source: BatchSource, now: Instant) {
         match source {
-            BatchSource::Idempotent(batch) => self.rejected.insert(&batch, now),
+            BatchSource::Idempotent(batch) => self.gaps.on_failed(&batch, now),
             BatchSource::NonIdempotent(batch) => self.non_idempotent.on_rejected(&batch, now),
             BatchSource::Internal => {}
         }
     }
 
     pub fn on_role_change(&mut self, replica: DiskId, role: Role, now: Instant) {
-        self.leader_change.observe(replica, role, now);
+        self.gaps.on_role_change(replica, role, now);
     }
 
     /// Defers the producer's batches until [`Self::finish_marker`]. False if another of its markers is being written.
@@ -367,10 +364,21 @@ impl ProducerSequencer {
     }
 }
 
-fn out_of_order(batch: &BatchSequence, expected: i32) -> SequenceCheck {
-    SequenceCheck::Reject(AppendError::OutOfOrderSequence {
+fn retry_in_order(batch: &BatchSequence, missing: i32, at: Instant, now: Instant) -> SequenceCheck {
+    let error = AppendError::RetryInOrder {
+        producer_id: batch.producer_id,
+        missing,
+    };
+    match at > now {
+        true => SequenceCheck::RejectAt(at, error),
+        false => SequenceCheck::Reject(error),
+    }
+}
+
+fn out_of_order(batch: &BatchSequence, expected: i32) -> AppendError {
+    AppendError::OutOfOrderSequence {
         producer_id: batch.producer_id,
         found: batch.first,
         expected,
-    })
+    }
 }

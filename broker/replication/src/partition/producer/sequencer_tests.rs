@@ -1,9 +1,13 @@
 use super::*;
 use crate::partition::AppendError;
-use crate::raft::Refusal;
+use crate::raft::{Refusal, Role};
 use proptest::prelude::*;
 use std::collections::VecDeque;
+use std::time::Duration;
 use tokio::time::Instant;
+
+/// Lower producer IDs are possibly forgotten.
+const TRACKED: i64 = 10_000;
 
 struct TestLeader {
     sequencer: ProducerSequencer,
@@ -18,7 +22,7 @@ struct TestLeader {
 impl TestLeader {
     fn new() -> Self {
         Self {
-            sequencer: ProducerSequencer::new(0),
+            sequencer: ProducerSequencer::default(),
             producers: ProducerStates::default(),
             term: 1,
             now: Instant::now(),
@@ -40,7 +44,7 @@ impl TestLeader {
         let committed = CommittedState {
             producers: &self.producers,
             transactions: &TransactionStates::default(),
-            high_watermark: 0,
+            tracked_ids: &|| TRACKED..i64::MAX,
         };
         let check = self
             .sequencer
@@ -57,8 +61,8 @@ impl TestLeader {
                 self.deferred.push(request);
                 return check;
             }
-            SequenceCheck::Reject(error) if error.is_retriable() => self.reject(request.sequence),
-            SequenceCheck::Reject(_) | SequenceCheck::Duplicate(_) => {}
+            SequenceCheck::Reject(AppendError::TooManyProducers) => self.reject(request.sequence),
+            _ => {}
         }
         if let Some(ticket) = request.ticket {
             self.sequencer.release(ticket);
@@ -69,6 +73,38 @@ impl TestLeader {
     fn reject(&mut self, batch: BatchSequence) {
         self.sequencer
             .on_rejected(BatchSource::Idempotent(batch), self.now);
+    }
+
+    fn take_over(&mut self) {
+        self.term += 1;
+        for leader in [2, 1] {
+            let role = Role {
+                term: self.term,
+                leader: Some(leader),
+                expected: None,
+                serving: leader == 1,
+            };
+            self.sequencer.on_role_change(1, role, self.now);
+        }
+    }
+
+    /// Sends each batch after the previous response. A number is the delay of a retriable error, in seconds.
+    fn responses(&mut self, producer_id: i64, batches: &[i32]) -> String {
+        let responses = batches
+            .iter()
+            .map(|first| match self.send(producer_id, *first) {
+                SequenceCheck::Append => {
+                    self.commit();
+                    "ok".into()
+                }
+                SequenceCheck::RejectAt(at, _) => (at - std::mem::replace(&mut self.now, at))
+                    .as_secs()
+                    .to_string(),
+                SequenceCheck::Reject(AppendError::RetryInOrder { .. }) => "0".into(),
+                SequenceCheck::Reject(AppendError::OutOfOrderSequence { .. }) => "gap".into(),
+                other => format!("{other:?}"),
+            });
+        responses.collect::<Vec<String>>().join(" ")
     }
 
     fn recheck(&mut self) -> Vec<SequenceCheck> {
@@ -145,7 +181,7 @@ fn a_new_producers_batches_wait_for_a_first_one_that_this_leader_never_saw() {
         assert!(is_retriable(&leader.send(9, first)));
     }
     // A rejection that has timed out does not make a batch a retry.
-    leader.now += std::time::Duration::from_secs(60);
+    leader.now += Duration::from_secs(60);
     assert!(is_retriable(&leader.send(9, 1)));
     for first in [0, 1, 2] {
         assert_eq!(leader.send(9, first), SequenceCheck::Append);
@@ -168,6 +204,89 @@ fn unknown_producers_continue_midway_when_they_retry() {
         assert_eq!(waiting.len(), left);
     }
     assert_eq!(leader.proposed.len(), 3_000);
+}
+
+#[test]
+fn a_gap_is_reported_at_the_fifth_retry_of_any_batches() {
+    let mut leader = TestLeader::new();
+    assert_eq!(
+        leader.responses(TRACKED, &[1, 2, 3, 4, 5, 6, 7, 0]),
+        "0 0 0 0 0 0 0 ok"
+    );
+    assert_eq!(leader.responses(TRACKED, &[2, 2, 2, 2]), "0 0 0 0");
+    leader.now += Duration::from_secs(3_600);
+    assert_eq!(leader.responses(TRACKED, &[3, 3, 3, 4, 3]), "0 0 gap 0 gap");
+}
+
+#[test]
+fn a_failure_a_success_and_a_new_term_restart_the_count() {
+    let mut leader = TestLeader::new();
+    let events: [fn(&mut TestLeader); 4] = [
+        |_| {},
+        |leader| leader.reject(BatchSequence::new(TRACKED, 0, 0, 1)),
+        |leader| assert_eq!(leader.responses(TRACKED, &[0]), "ok"),
+        |leader| leader.term += 1,
+    ];
+    for event in events {
+        event(&mut leader);
+        assert_eq!(leader.responses(TRACKED, &[5; 6]), "0 0 0 0 0 gap");
+    }
+}
+
+/// Requests to the previous leader fail when they time out, so the delay counts from the batch's arrival.
+#[test]
+fn the_last_retriable_error_is_delayed_for_a_minute_after_a_leader_change() {
+    let mut leader = TestLeader::new();
+    leader.take_over();
+    for (n, delay) in [(0, 3), (1, 3), (2, 0)] {
+        assert_eq!(leader.responses(n, &[5, 5]), format!("{delay} ok"));
+        assert_eq!(
+            leader.responses(TRACKED + n, &[5; 6]),
+            format!("0 0 0 0 {delay} gap")
+        );
+        leader.now += Duration::from_secs(30);
+    }
+}
+
+#[test]
+fn retries_after_short_request_timeouts_do_not_shorten_the_delay() {
+    let mut leader = TestLeader::new();
+    leader.take_over();
+    for (producer_id, responses) in [(9, "3 ok"), (TRACKED, "3 gap")] {
+        (0..20).for_each(|_| _ = leader.send(producer_id, 5));
+        assert_eq!(leader.responses(producer_id, &[5, 5]), responses);
+    }
+}
+
+#[test]
+fn a_forgotten_producer_gets_time_to_resend_a_batch_that_failed_here() {
+    for (failed, next) in [(4, 5), (i32::MAX - 1, 1)] {
+        let mut leader = TestLeader::new();
+        for _ in 0..3 {
+            leader.reject(BatchSequence::new(9, 0, failed, 1));
+            assert_eq!(leader.responses(9, &[next, next]), "0 6");
+        }
+        leader.take_over();
+        assert_eq!(leader.responses(9, &[next; 3]), "0 9 ok");
+    }
+}
+
+#[test]
+fn a_producer_with_an_epoch_for_each_transaction_never_resumes() {
+    let mut leader = TestLeader::new();
+    let request = SequenceRequest {
+        sequence: BatchSequence::new(9, 0, 5, 1),
+        verification: Some(VerificationState {
+            bumps_epoch: true,
+            verified: None,
+        }),
+        ticket: None,
+    };
+    assert!((0..5).all(|_| is_retriable(&leader.check(request))));
+    assert!(matches!(
+        leader.check(request),
+        SequenceCheck::Reject(AppendError::OutOfOrderSequence { .. })
+    ));
 }
 
 proptest! {

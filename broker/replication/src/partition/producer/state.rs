@@ -1,7 +1,8 @@
 //! The committed sequence numbers of idempotent producers (KIP-98), a part of the partition's replicated state.
 
 use super::codec::ProducerFormat;
-use super::entry::{BatchMetadata, ProducerState, next_sequence};
+use super::entry::{BatchMetadata, ProducerState, next_sequence, precedes};
+use super::forgotten::ForgottenProducers;
 use super::limits::ProducerLimits;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use logd_proto::record_batch::BatchHeader;
@@ -46,13 +47,9 @@ impl BatchSequence {
             || (self.epoch > previous.epoch && self.first == 0)
     }
 
-    /// True if the batch begins before `expected`: it is an old copy whose bytes came late, over a
-    /// connection that its client gave up. Sequences wrap, so half of them count as before any of
-    /// them.
+    /// Whether the batch begins before `expected`, also where sequences wrap.
     pub fn is_before(&self, expected: i32) -> bool {
-        let numbers = i64::from(i32::MAX) + 1;
-        let behind = (i64::from(expected) - i64::from(self.first)).rem_euclid(numbers);
-        (1..numbers / 2).contains(&behind)
+        precedes(self.first, expected)
     }
 }
 
@@ -65,7 +62,11 @@ pub(super) enum SequenceMatch {
     Duplicate(BatchMetadata),
     /// It depends on whether the in-flight batches commit.
     Undecided,
-    OutOfOrder {
+    /// Its sequence was used before, and it is not among the remembered batches.
+    Behind {
+        expected: i32,
+    },
+    Ahead {
         expected: i32,
     },
     Fenced {
@@ -76,6 +77,8 @@ pub(super) enum SequenceMatch {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProducerStates {
     pub(super) by_id: HashMap<i64, ProducerState>,
+    /// Every removal from `by_id` adds to it. It is stored separately, because it needs a later feature level.
+    pub forgotten: ForgottenProducers,
     pub(super) limits: ProducerLimits,
     pub(super) format: ProducerFormat,
     /// The size of all producers in that format.
@@ -176,6 +179,7 @@ impl ProducerStates {
     pub fn remove(&mut self, producer_id: i64) {
         if let Some(producer) = self.by_id.remove(&producer_id) {
             self.encoded_bytes -= self.format.size_of(producer_id, &producer);
+            self.forgotten.insert(&[producer_id]);
         }
     }
 
@@ -185,7 +189,9 @@ impl ProducerStates {
 
     /// Also computes the encoded size again.
     pub(super) fn retain_states(&mut self, stays: impl Fn(i64, &mut ProducerState) -> bool) {
-        self.by_id.retain(|id, producer| stays(*id, producer));
+        let removed = self.by_id.extract_if(|id, producer| !stays(*id, producer));
+        self.forgotten
+            .insert(&Vec::from_iter(removed.map(|(id, _)| id)));
         self.by_id.shrink_to(2 * self.by_id.len());
         self.encoded_bytes = self
             .by_id
@@ -239,7 +245,7 @@ impl ProducerStates {
             return if s.first == 0 {
                 SequenceMatch::Next
             } else {
-                SequenceMatch::OutOfOrder { expected: 0 }
+                SequenceMatch::Ahead { expected: 0 }
             };
         }
         if let Some(batch) = p
@@ -252,8 +258,10 @@ impl ProducerStates {
         let expected = p.batches.back().map_or(0, |m| next_sequence(m.last));
         if s.first == expected {
             SequenceMatch::Next
+        } else if s.is_before(expected) && !p.batches.is_empty() {
+            SequenceMatch::Behind { expected }
         } else {
-            SequenceMatch::OutOfOrder { expected }
+            SequenceMatch::Ahead { expected }
         }
     }
 }

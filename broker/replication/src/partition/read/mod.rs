@@ -6,6 +6,7 @@ mod batches;
 mod committed;
 mod lookup;
 mod marker_index;
+mod original;
 mod outcomes;
 mod remote;
 mod tiers;
@@ -13,6 +14,7 @@ mod timestamps;
 
 pub use batches::RecordBatches;
 pub use lookup::TimeOffset;
+pub(super) use original::find_original;
 pub(super) use outcomes::AbortedRanges;
 pub use remote::{PendingDownload, RemoteBatches, RemoteLog, RemoteRead, RemoteStorage, TimeQuery};
 

@@ -26,6 +26,7 @@ use super::producer::{
     BatchSource, CommittedState, ProducerSequencer, SequenceCheck, SequenceRequest,
     VerificationState, VerifiedTransaction, WaitTicket,
 };
+use super::read::find_original;
 use super::replica::LocalReplica;
 use super::state::PartitionState;
 use crate::metrics;
@@ -41,7 +42,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 /// The longest wait for a saturated disk, and for the commit of a deferred batch or a marker.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,6 +51,8 @@ pub struct LogWriter {
     replica: Arc<LocalReplica>,
     lease: LeaderLease,
     append_lock: tokio::sync::Mutex<()>,
+    /// Held while the log is searched for a late retry.
+    search_lock: tokio::sync::Mutex<()>,
     state: Arc<Mutex<WriteState>>,
     pub(super) activity: Arc<WriteActivity>,
     /// Caps `min.insync.replicas`; `usize::MAX` until the metadata has supplied it.
@@ -94,6 +97,7 @@ impl LogWriter {
             replica,
             lease,
             append_lock: tokio::sync::Mutex::default(),
+            search_lock: tokio::sync::Mutex::default(),
             state,
             activity,
             replication_factor: AtomicUsize::new(usize::MAX),
@@ -205,8 +209,9 @@ impl LogWriter {
             .propose_in_term(request.batch.proposal(), term)
             .now_or_never();
         if let (Some(Ok(pending)), BatchSource::Idempotent(sequence)) = (&proposed, request.source)
+            && state.sequencer.on_proposed(sequence, pending.refusal())
         {
-            state.sequencer.on_proposed(sequence, pending.refusal());
+            metrics::producer_resumed();
         }
         drop(state);
         match proposed {
@@ -247,8 +252,10 @@ impl LogWriter {
             SequenceCheck::Append => {
                 let pending = self.propose(request.batch.proposal(), term).await?;
                 // Not before the proposal: a cancelled call would leave an in-flight batch that never commits.
-                if let BatchSource::Idempotent(sequence) = request.source {
-                    self.sequencer().on_proposed(sequence, pending.refusal());
+                if let BatchSource::Idempotent(sequence) = request.source
+                    && self.sequencer().on_proposed(sequence, pending.refusal())
+                {
+                    metrics::producer_resumed();
                 }
                 self.proposed(request.source, pending)
             }
@@ -259,8 +266,42 @@ impl LogWriter {
                 return Ok(AppendAttempt::Deferred { ticket, verify });
             }
             SequenceCheck::Reject(error) => return Err(error),
+            SequenceCheck::RejectAt(at, error) => AppendState::Deferred(tokio::spawn(async move {
+                sleep_until(at).await;
+                Err(error)
+            })),
+            SequenceCheck::SearchLog(error) => {
+                self.spawn_search(request.batch.clone(), term, error)
+            }
         };
         Ok(AppendAttempt::Accepted(PendingAppend(state)))
+    }
+
+    /// The result depends on committed batches alone, so the producer's later ones need not wait for it.
+    fn spawn_search(
+        self: &Arc<Self>,
+        batch: ValidBatch,
+        term: u64,
+        not_found: AppendError,
+    ) -> AppendState {
+        let writer = self.clone();
+        AppendState::Deferred(tokio::spawn(async move {
+            let search = async {
+                let _lock = writer.search_lock.lock().await;
+                find_original(&writer.replica.log, term, batch.header, batch.bytes).await
+            };
+            match timeout(WRITE_TIMEOUT, search).await {
+                Ok(Ok(Some(original))) => {
+                    Ok(writer.appended(original.base_offset, Some(original.max_timestamp)))
+                }
+                Ok(Ok(None)) => {
+                    metrics::sequence_refused(true);
+                    Err(not_found)
+                }
+                // An incomplete search proves nothing, so the producer retries.
+                Ok(Err(_)) | Err(_) => Err(AppendError::Unknown),
+            }
+        }))
     }
 
     fn proposed(self: &Arc<Self>, source: BatchSource, pending: Pending) -> AppendState {
@@ -307,8 +348,8 @@ impl LogWriter {
             let check = state
                 .sequencer
                 .check(&request, term, applied.committed(), now);
-            if let SequenceCheck::Reject(AppendError::OutOfOrderSequence { expected, .. }) = check {
-                metrics::sequence_refused(sequence.is_before(expected));
+            if let SequenceCheck::Reject(AppendError::OutOfOrderSequence { .. }) = check {
+                metrics::sequence_refused(false);
             }
             Ok((state, term, check))
         })
@@ -469,7 +510,12 @@ impl LogWriter {
     }
 
     pub(super) fn on_failed(&self, source: BatchSource, error: &AppendError) {
-        if error.is_retriable() {
+        // The sequencer is counting these retries.
+        let is_gap = matches!(
+            (source, error),
+            (BatchSource::Idempotent(_), AppendError::RetryInOrder { .. })
+        );
+        if error.is_retriable() && !is_gap {
             self.sequencer().on_rejected(source, Instant::now());
         }
     }

@@ -7,19 +7,13 @@ use crate::partition::producer::ProducerSequencer;
 use crate::raft::{Apply, DiskId, Group, LeaderView, Role};
 use tokio::time::Instant;
 
+#[derive(Default)]
 pub struct WriteState {
     leader: Option<LeaderView>,
     pub sequencer: ProducerSequencer,
 }
 
 impl WriteState {
-    pub fn new(log_end_offset: i64) -> Self {
-        Self {
-            leader: None,
-            sequencer: ProducerSequencer::new(log_end_offset),
-        }
-    }
-
     pub fn on_role_change(&mut self, replica: DiskId, role: Role, now: Instant) {
         // Not copied from `role`: the reports of two threads can overtake each other.
         self.leader = None;
