@@ -2,9 +2,9 @@
 
 use crate::common::members::{Member, place, until_seen};
 use crate::common::partition::{read_all, write};
-use crate::common::requests::now_ms;
+use crate::common::requests::{FETCH_VERSION, ask_with_client_id, fetch, now_ms};
 use bytes::Bytes;
-use logd_proto::record_batch::BatchBuilder;
+use logd_proto::record_batch::{BatchBuilder, BatchHeader};
 
 fn update(mut batch: BatchBuilder, key: &str, value_bytes: usize) -> Bytes {
     let value = vec![0; value_bytes];
@@ -57,6 +57,18 @@ async fn emptied_batches_are_not_fetched_but_still_identify_retries() {
             "{max_bytes} bytes"
         );
     }
+    let (mut socket, request) = (broker.connect().await, fetch("t", 11, 1, 0));
+    let mirrored = ask_with_client_id(&mut socket, &request, FETCH_VERSION, "logd-mirror").await;
+    let records = mirrored.responses[0].partitions[0]
+        .records
+        .as_ref()
+        .unwrap();
+    let header = BatchHeader::parse(records).unwrap();
+    assert_eq!(
+        (header.base_offset, header.record_count),
+        (11, 0),
+        "a mirror sees no gap"
+    );
     broker.kill();
     broker.restart();
     assert_eq!(write(&broker, "t", [updates[8].clone()]).await, 9);

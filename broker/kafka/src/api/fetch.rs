@@ -399,7 +399,8 @@ async fn read_one(
             .map_or(ReadFrom::Leader, |_| ReadFrom::AnyReplica),
         committed_only: reader.committed_only,
     };
-    let outcome = match empty_batches::read_records(partition, request).await {
+    let client_id = reader.context.client_id.as_deref();
+    let outcome = match empty_batches::read_records(partition, request, client_id).await {
         Ok(outcome) => outcome,
         Err(error) => return read_failed(wanted.partition, &error),
     };

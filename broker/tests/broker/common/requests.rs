@@ -21,7 +21,16 @@ pub async fn ask<R: RequestResponsePair>(
     request: &R,
     version: i16,
 ) -> R::Response {
-    let frame = encode_request(request, version, 7, Some("by-hand")).expect("it encodes");
+    ask_with_client_id(socket, request, version, "by-hand").await
+}
+
+pub async fn ask_with_client_id<R: RequestResponsePair>(
+    socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    request: &R,
+    version: i16,
+    client_id: &str,
+) -> R::Response {
+    let frame = encode_request(request, version, 7, Some(client_id)).expect("it encodes");
     let answer = exchange(socket, &frame.to_bytes())
         .await
         .expect("an answer");

@@ -4,6 +4,7 @@
 //! segmentio/kafka-go panics on two in a row and loses its position in a response that has nothing else.
 
 use bytes::Bytes;
+use logd_cluster::MIRROR_CLIENT_ID;
 use logd_proto::record_batch::BatchHeader;
 use logd_replication::partition::{Partition, ReadError, ReadOutcome, ReadRequest, RecordBatches};
 
@@ -14,8 +15,13 @@ const SKIPPING_READS_MAX: usize = 64;
 pub(super) async fn read_records(
     partition: &Partition,
     request: ReadRequest,
+    client_id: Option<&str>,
 ) -> Result<ReadOutcome, ReadError> {
     let mut outcome = partition.reader().read(request).await?;
+    // A mirror must assume that a gap in an open transaction was its marker.
+    if client_id == Some(MIRROR_CLIENT_ID) {
+        return Ok(outcome);
+    }
     match remove_empty(&mut outcome) {
         Some(last) if outcome.bytes == 0 => Box::pin(skip(partition, request, outcome, last)).await,
         _ => Ok(outcome),
@@ -43,6 +49,7 @@ async fn skip(
             Some(later) => last = later,
             // The next batch does not fit into this response.
             None if outcome.more && !request.at_least_one => return Ok(outcome),
+            None if outcome.download.is_some() => return Ok(outcome),
             None => break,
         }
     }
