@@ -216,9 +216,11 @@ impl MetadataClient {
     ) -> Result<(Answer, u64), ProposeError> {
         let mut roles = self.group.role_changes();
         let retry_until = tokio::time::Instant::now() + PROPOSAL_TIMEOUT;
+        // The last attempt also gets the time to be refused.
+        let deadline = retry_until + QUORUM_TIMEOUT;
         while tokio::time::Instant::now() < retry_until {
             roles.mark_unchanged();
-            match tokio::time::timeout(PROPOSAL_TIMEOUT, self.propose_once(command)).await {
+            match tokio::time::timeout_at(deadline, self.propose_once(command)).await {
                 Ok(Err(ProposeError::NotLeader { .. } | ProposeError::LeaseExpired)) => {}
                 Ok(answer) => return answer,
                 Err(_) => return Err(ProposeError::Unknown),
