@@ -54,6 +54,20 @@ async fn wait_until(what: &str, is_done: impl AsyncFn() -> bool) {
 }
 
 #[tokio::test]
+async fn the_batch_after_an_oversized_one_needs_no_retries() {
+    let broker = Broker::start();
+    let (producer_id, mut socket) = (new_producer(&broker).await, broker.connect().await);
+    create(&mut socket, TOPIC, 1, &[("max.message.bytes", "2000")]).await;
+    assert_eq!(send(&broker, producer_id, 0).await, APPENDED);
+    let mut batch = BatchBuilder::new().producer(producer_id, 0, 1);
+    batch.push(now_ms(), None, Some(&[0; 4_000]), &[]).unwrap();
+    let request = produce(TOPIC, -1, 30_000, vec![batch.build().unwrap()]);
+    let code = produced(&mut socket, &request).await[0].error_code;
+    assert_eq!(code, ErrorCode::MessageTooLarge.code());
+    assert_eq!(send(&broker, producer_id, 2).await, (0, GAP.1));
+}
+
+#[tokio::test]
 async fn expired_producers_resume_after_restarts_and_new_ones_do_not() {
     let mut broker = Broker::start();
     let (first, new, second) = (

@@ -253,9 +253,14 @@ async fn queue(
         context.version,
     );
     let (deadline, cache) = (validation.deadline, validation.cache);
+    let header = BatchHeader::parse(&records).ok();
     let checked = check(services, &partition, records, version, deadline, cache).await;
     validation.took += begun.elapsed();
-    let (batch, append_time) = checked?;
+    let (batch, append_time) = checked.inspect_err(|error| {
+        if let Some(header) = header.filter(|_| !error.is_retriable()) {
+            partition.writer().on_invalid(&header);
+        }
+    })?;
     let (records, bytes) = (batch.header.record_count as u64, batch.bytes.len() as u64);
     if let Err(why) = view.admits_batch(batch.bytes.len()) {
         let why = why.to_string();

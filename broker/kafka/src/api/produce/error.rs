@@ -18,6 +18,10 @@ pub(super) struct ProduceError {
 }
 
 impl ProduceError {
+    pub fn is_retriable(&self) -> bool {
+        self.code.is_retriable()
+    }
+
     pub fn new(code: ErrorCode, message: &str) -> Self {
         Self {
             message: Some(message.into()),

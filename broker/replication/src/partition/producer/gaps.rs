@@ -76,6 +76,8 @@ impl Retries {
 #[derive(Debug, Default)]
 pub(super) struct SequenceGaps {
     by_id: HashMap<i64, UnstoredBatches>,
+    /// By producer, the epoch and first sequence of a batch that was refused for good.
+    invalid: HashMap<i64, (i16, i32)>,
     is_following: bool,
     /// When this replica last took over from another.
     elected_at: Option<Instant>,
@@ -83,11 +85,26 @@ pub(super) struct SequenceGaps {
 
 impl SequenceGaps {
     /// For a producer whose history the partition has. A confirmed gap is reported.
-    pub fn check(&mut self, batch: &BatchSequence, term: u64, now: Instant) -> GapDecision {
-        let delay = self.leader_change_delay(now);
-        let Some(UnstoredBatches { retries, .. }) = self.record(batch, now) else {
+    pub fn check(
+        &mut self,
+        batch: &BatchSequence,
+        expected: i32,
+        term: u64,
+        now: Instant,
+    ) -> GapDecision {
+        if self.invalid.get(&batch.producer_id) == Some(&(batch.epoch, expected)) {
+            return GapDecision::Confirmed;
+        }
+        let mut delay = self.leader_change_delay(now);
+        let Some(UnstoredBatches {
+            retries, lowest, ..
+        }) = self.record(batch, now)
+        else {
             return GapDecision::RetryAt(now);
         };
+        if *lowest == expected {
+            delay += SEEN_BATCH_DELAY;
+        }
         let is_retry = retries.record(batch.first, term);
         retries.count = RETRIES_MAX.min(retries.count + u8::from(is_retry));
         let report_at = *retries.report_at.get_or_insert(now + delay);
@@ -131,8 +148,28 @@ impl SequenceGaps {
         self.record(batch, now);
     }
 
+    /// The batch can never be stored as it is, so no retry would fill its gap. Forgetting that only costs retries.
+    pub fn on_invalid(&mut self, batch: &BatchSequence) {
+        if self.invalid.len() >= PRODUCERS_MAX {
+            self.invalid.clear();
+        }
+        let new = (batch.epoch, batch.first);
+        let known = self.invalid.entry(batch.producer_id).or_insert(new);
+        if known.0 != batch.epoch || precedes(batch.first, known.1) {
+            *known = new;
+        }
+    }
+
+    /// A client may split an invalid batch, and send its first part under the same sequence.
+    fn forget_invalid(&mut self, producer_id: i64) {
+        if !self.invalid.is_empty() {
+            self.invalid.remove(&producer_id);
+        }
+    }
+
     /// The batch failed for a reason other than its sequence, so the producer's retries prove no gap.
     pub fn on_failed(&mut self, batch: &BatchSequence, now: Instant) {
+        self.forget_invalid(batch.producer_id);
         if let Some(UnstoredBatches { retries, .. }) = self.record(batch, now) {
             (retries.previous, retries.count, retries.report_at) = (None, 0, None);
         }
@@ -140,6 +177,7 @@ impl SequenceGaps {
 
     /// The producer has sent its next batch, so it has left no gap, whatever becomes of that batch.
     pub fn on_expected(&mut self, producer_id: i64) {
+        self.forget_invalid(producer_id);
         if let Some(unstored) = self.by_id.get_mut(&producer_id) {
             unstored.retries = Retries::default();
         }
@@ -164,6 +202,7 @@ impl SequenceGaps {
             self.is_following = true;
         } else if role.serving && std::mem::take(&mut self.is_following) {
             self.elected_at = Some(now);
+            self.invalid.clear();
         }
     }
 

@@ -184,7 +184,7 @@ impl ProducerSequencer {
         term: u64,
         now: Instant,
     ) -> SequenceCheck {
-        match self.gaps.check(batch, term, now) {
+        match self.gaps.check(batch, expected, term, now) {
             GapDecision::RetryAt(at) => retry_in_order(batch, expected, at, now),
             GapDecision::Confirmed => SequenceCheck::Reject(out_of_order(batch, expected)),
         }
@@ -296,6 +296,11 @@ impl ProducerSequencer {
             BatchSource::NonIdempotent(batch) => self.non_idempotent.on_rejected(&batch, now),
             BatchSource::Internal => {}
         }
+    }
+
+    /// A batch failed its validation with an error that is not retriable.
+    pub fn on_invalid(&mut self, batch: &BatchSequence) {
+        self.gaps.on_invalid(batch);
     }
 
     pub fn on_role_change(&mut self, replica: DiskId, role: Role, now: Instant) {

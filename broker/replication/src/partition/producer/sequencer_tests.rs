@@ -227,10 +227,32 @@ fn a_failure_a_success_and_a_new_term_restart_the_count() {
         |leader| assert_eq!(leader.responses(TRACKED, &[0]), "ok"),
         |leader| leader.term += 1,
     ];
-    for event in events {
+    for (event, delay) in events.into_iter().zip([0, 6, 6, 6]) {
         event(&mut leader);
-        assert_eq!(leader.responses(TRACKED, &[5; 6]), "0 0 0 0 0 gap");
+        assert_eq!(
+            leader.responses(TRACKED, &[5; 6]),
+            format!("0 0 0 0 {delay} gap")
+        );
     }
+}
+
+#[test]
+fn the_gap_after_an_invalid_batch_is_reported_at_once() {
+    let mut leader = TestLeader::new();
+    for first in [0, 2] {
+        leader
+            .sequencer
+            .on_invalid(&BatchSequence::new(TRACKED, 0, first, 2));
+    }
+    assert_eq!(leader.responses(TRACKED, &[4, 0, 4]), "gap ok 0");
+    leader
+        .sequencer
+        .on_invalid(&BatchSequence::new(TRACKED, 0, 2, 2));
+    assert_eq!(
+        leader.responses(TRACKED, &[4]),
+        "0",
+        "batch 1 may still come"
+    );
 }
 
 /// Requests to the previous leader fail when they time out, so the delay counts from the batch's arrival.

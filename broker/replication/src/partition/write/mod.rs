@@ -23,7 +23,7 @@ pub(super) use state::WriteState;
 use super::append_error::AppendError;
 use super::lease::LeaderLease;
 use super::producer::{
-    BatchSource, CommittedState, ProducerSequencer, SequenceCheck, SequenceRequest,
+    BatchSequence, BatchSource, CommittedState, ProducerSequencer, SequenceCheck, SequenceRequest,
     VerificationState, VerifiedTransaction, WaitTicket,
 };
 use super::read::find_original;
@@ -34,6 +34,7 @@ use crate::raft::{Countdown, Pending, Proposal, ProposeError};
 use activity::{WaitingWrite, WriteStage};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use logd_proto::record_batch::BatchHeader;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -517,6 +518,13 @@ impl LogWriter {
         );
         if error.is_retriable() && !is_gap {
             self.sequencer().on_rejected(source, Instant::now());
+        }
+    }
+
+    /// A batch failed its validation for good. Its producer learns of the gap with its next batch.
+    pub fn on_invalid(&self, header: &BatchHeader) {
+        if let Some(batch) = BatchSequence::of(header) {
+            self.sequencer().on_invalid(&batch);
         }
     }
 
