@@ -131,7 +131,7 @@ pub fn describe_loss(topic: &str, state: &MirrorState, loss: &MirrorLoss) -> Fin
         MirrorLoss::Compacted { .. } => FindingCause::Compaction,
         MirrorLoss::Missed { .. } | MirrorLoss::Refused { .. } => FindingCause::Other,
     };
-    kind.finding(format!("topic {topic}"), message)
+    kind.typed_finding(format!("topic {topic}"), message)
         .with_cause(cause, topic, None)
 }
 

@@ -7,9 +7,9 @@ use super::backup as released;
 use super::internal::backup::{
     ErrorKind, PartitionStatus, StatusError, StatusResponse, TopicRestore, UploadMode,
 };
+use super::internal::convert;
 use super::legacy_findings::error_kind;
 pub use super::legacy_findings::{DATA_LOSS, DELETION_FAILED, UNDER_REPLICATED};
-use prost::Message;
 
 /// Uploads are overdue this long after the upload interval, as in the alert `LogdRemoteUploadLag`.
 const OVERDUE_MS: i64 = 900_000;
@@ -236,54 +236,49 @@ impl StatusResponse {
     }
 }
 
-/// A released message as its internal counterpart, whose methods hold the rules.
-fn internal<T: Message + Default>(message: &impl Message) -> T {
-    T::decode(message.encode_to_vec().as_slice()).unwrap_or_default()
-}
-
 impl released::PartitionStatus {
     /// Whether the bucket has a catalog, and that has reached this log start and this end.
     pub fn has_uploaded(&self, log_start: i64, end: i64) -> bool {
-        internal::<PartitionStatus>(self).has_uploaded(log_start, end)
+        convert::<PartitionStatus>(self).has_uploaded(log_start, end)
     }
 
     /// The worst state that applies.
     pub fn state(&self) -> UploadState {
-        internal::<PartitionStatus>(self).state()
+        convert::<PartitionStatus>(self).state()
     }
 
     /// The state in words, with any error.
     pub fn explanation(&self) -> String {
-        internal::<PartitionStatus>(self).explanation()
+        convert::<PartitionStatus>(self).explanation()
     }
 
     /// The partition's name and its explanation.
     pub fn summary(&self) -> String {
-        internal::<PartitionStatus>(self).summary()
+        convert::<PartitionStatus>(self).summary()
     }
 }
 
 impl released::TopicRestore {
     /// Whether the restore has done all that it can until stopped brokers return.
     pub fn is_under_replicated(&self) -> bool {
-        internal::<TopicRestore>(self).is_under_replicated()
+        convert::<TopicRestore>(self).is_under_replicated()
     }
 }
 
 impl released::StatusResponse {
     /// The bytes in the bucket of each uploaded topic; `None` if the leader of one of its partitions did not respond.
     pub fn remote_sizes(&self) -> std::collections::HashMap<String, Option<u64>> {
-        internal::<StatusResponse>(self).remote_sizes()
+        convert::<StatusResponse>(self).remote_sizes()
     }
 
     /// The most urgent first.
     pub fn problems(&self) -> Vec<Problem> {
-        internal::<StatusResponse>(self).problems()
+        convert::<StatusResponse>(self).problems()
     }
 
     /// Whether nothing waits for its upload, and no problem affects the backup.
     pub fn is_complete(&self) -> bool {
-        internal::<StatusResponse>(self).is_complete()
+        convert::<StatusResponse>(self).is_complete()
     }
 }
 

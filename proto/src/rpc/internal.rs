@@ -29,6 +29,11 @@ pub mod mirror {
     include!("generated/internal/logd.mirror.v1.rs");
 }
 
+/// A released message as its internal counterpart, or the reverse.
+pub(super) fn convert<T: prost::Message + Default>(message: &impl prost::Message) -> T {
+    T::decode(message.encode_to_vec().as_slice()).unwrap_or_default()
+}
+
 impl std::fmt::Display for admin::UnreportedBroker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "broker {}: {}", self.node_id, self.reason)

@@ -1,12 +1,14 @@
 //! What a link lacks before its source can be switched off. Pure, and not a stable interface.
 //!
-//! The broker's commands and metrics, `logctl` and the console all judge a link by [`obstacles`].
+//! The broker's commands and metrics, `logctl` and the console all judge a link by [`link_obstacles`].
 
+use super::internal::convert;
 use super::internal::mirror::{
     Finding, FindingCause, FindingKind, LinkStatus, PartitionStatus, TopicState, TopicStatus,
 };
 use super::legacy_findings::FINDING_PREFIXES;
 pub use super::legacy_findings::{COMPACTED, OFFSET_CONFLICT};
+use super::mirror as released;
 use std::fmt;
 
 /// After this long without an answer from the source, its last known end says nothing.
@@ -81,8 +83,17 @@ impl ObstacleKind {
         self != Transaction && self.blocks_promotion(accepts_data_loss)
     }
 
+    /// [`Self::typed_finding`] as the released message.
+    pub fn finding(
+        self,
+        subject: impl fmt::Display,
+        message: impl fmt::Display,
+    ) -> released::Finding {
+        convert(&self.typed_finding(subject, message))
+    }
+
     /// An obstacle for [`LinkStatus::findings`].
-    pub fn finding(self, subject: impl fmt::Display, message: impl fmt::Display) -> Finding {
+    pub fn typed_finding(self, subject: impl fmt::Display, message: impl fmt::Display) -> Finding {
         let kind = match self {
             Transaction | Waiting => FindingKind::Waiting,
             Refused => FindingKind::Refused,
@@ -150,8 +161,13 @@ impl Obstacle {
         }
     }
 
+    /// [`Self::of_typed_finding`] for the released message.
+    pub fn of_finding(finding: &released::Finding) -> Option<Self> {
+        Self::of_typed_finding(&convert(finding))
+    }
+
     /// `None` for a mere note.
-    pub fn of_finding(finding: &Finding) -> Option<Self> {
+    pub fn of_typed_finding(finding: &Finding) -> Option<Self> {
         let kind = match finding.classified().kind() {
             FindingKind::Note => return None,
             FindingKind::Waiting => Waiting,
@@ -181,14 +197,14 @@ impl fmt::Display for Obstacle {
 }
 
 /// Everything that the link lacks, the most severe first.
-pub fn obstacles(link: &LinkStatus) -> Vec<Obstacle> {
+pub fn link_obstacles(link: &LinkStatus) -> Vec<Obstacle> {
     let mut all: Vec<_> = link.topics.iter().flat_map(topic_obstacles).collect();
     all.extend(
         link.errors
             .iter()
             .map(|error| Obstacle::new(Failure, "link", error)),
     );
-    all.extend(link.findings.iter().filter_map(Obstacle::of_finding));
+    all.extend(link.findings.iter().filter_map(Obstacle::of_typed_finding));
     if link.offsets_age_ms.is_none() {
         all.push(Obstacle::new(
             Unknown,
@@ -207,7 +223,7 @@ pub fn obstacles(link: &LinkStatus) -> Vec<Obstacle> {
     all
 }
 
-/// The part of [`obstacles`] that a topic's own status shows.
+/// The part of [`link_obstacles`] that a topic's own status shows.
 pub fn topic_obstacles(topic: &TopicStatus) -> Vec<Obstacle> {
     let subject = format!("topic {}", topic.name);
     let whole = match TopicState::try_from(topic.state) {
@@ -273,8 +289,8 @@ fn records(count: i64) -> String {
 }
 
 /// The worst obstacle of each subject, for the rows of a table. Routine ones of a partition have their own columns.
-pub fn worst_by_subject(link: &LinkStatus) -> std::collections::BTreeMap<String, Obstacle> {
-    let shown = obstacles(link)
+pub fn worst_obstacles(link: &LinkStatus) -> std::collections::BTreeMap<String, Obstacle> {
+    let shown = link_obstacles(link)
         .into_iter()
         .filter(|o| o.kind.needs_attention() || o.partition.is_none());
     let mut worst = std::collections::BTreeMap::new();
@@ -282,6 +298,18 @@ pub fn worst_by_subject(link: &LinkStatus) -> std::collections::BTreeMap<String,
         worst.entry(obstacle.subject.clone()).or_insert(obstacle);
     }
     worst
+}
+
+/// [`link_obstacles`] for the released message.
+pub fn obstacles(link: &released::LinkStatus) -> Vec<Obstacle> {
+    link_obstacles(&convert(link))
+}
+
+/// [`worst_obstacles`] for the released message.
+pub fn worst_by_subject(
+    link: &released::LinkStatus,
+) -> std::collections::BTreeMap<String, Obstacle> {
+    worst_obstacles(&convert(link))
 }
 
 #[cfg(test)]
@@ -304,7 +332,7 @@ mod tests {
         change(&mut link, &mut topic, &mut partition);
         topic.partitions.push(partition);
         link.topics.push(topic);
-        obstacles(&link)
+        link_obstacles(&link)
             .iter()
             .map(|obstacle| obstacle.kind)
             .collect()
@@ -360,22 +388,22 @@ mod tests {
         let conflict = format!("its offset in orders-eu-0 {OFFSET_CONFLICT}");
         for (finding, cause, is_kept) in [
             (
-                Loss.finding("group g", conflict),
+                Loss.typed_finding("group g", conflict),
                 FindingCause::OffsetConflict,
                 true,
             ),
             (
-                Waiting.finding("topic orders-eu", COMPACTED),
+                Waiting.typed_finding("topic orders-eu", COMPACTED),
                 FindingCause::Compaction,
                 true,
             ),
             (
-                Refused.finding("topic orders-eu", "a client"),
+                Refused.typed_finding("topic orders-eu", "a client"),
                 FindingCause::Other,
                 true,
             ),
             (
-                Loss.finding("topic orders-eu", "starts late"),
+                Loss.typed_finding("topic orders-eu", "starts late"),
                 FindingCause::Other,
                 false,
             ),
@@ -386,6 +414,20 @@ mod tests {
                 assert_eq!(kept, [false, is_kept], "{finding:?}");
             }
         }
+    }
+
+    #[test]
+    fn the_released_messages_give_the_same_obstacles() {
+        let link = released::LinkStatus {
+            findings: vec![Loss.finding("group g", "why")],
+            ..released::LinkStatus::default()
+        };
+        assert!(
+            obstacles(&link)
+                .iter()
+                .any(|obstacle| obstacle.kind == Loss)
+        );
+        assert_eq!(worst_by_subject(&link)["group g"].kind, Loss);
     }
 
     #[test]
@@ -401,7 +443,7 @@ mod tests {
     #[test]
     fn a_finding_keeps_its_kind() {
         for kind in [Waiting, Refused, Unknown, Blocked, Loss] {
-            for finding in variants(kind.finding("group g", "why")) {
+            for finding in variants(kind.typed_finding("group g", "why")) {
                 assert_eq!(kinds(|link, _, _| link.findings.push(finding)), [kind]);
             }
         }

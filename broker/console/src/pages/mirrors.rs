@@ -7,7 +7,7 @@ use axum::response::Response;
 use axum::routing::get;
 use http::StatusCode;
 use logd_proto::rpc::internal::mirror::{GroupStatus, LinkStatus, TopicState, TopicStatus};
-use logd_proto::rpc::mirror_completeness::{obstacles, worst_by_subject};
+use logd_proto::rpc::mirror_completeness::{link_obstacles, worst_obstacles};
 use minijinja::Value;
 use serde::Serialize;
 
@@ -88,7 +88,7 @@ fn rows<'a>(status: &'a LinkStatus, tab: &str) -> Vec<Row<'a>> {
     });
     let link = status.spec.as_ref().map_or("", |spec| &spec.name);
     let with_link = |row: Row<'a>| Row { link, ..row };
-    let mut worst = worst_by_subject(status);
+    let mut worst = worst_obstacles(status);
     let mut with_obstacle = |noun: &str, mut row: Row<'a>| {
         if let Some(obstacle) = worst.remove(&format!("{noun} {}", row.name)) {
             row.detail = match obstacle.partition {
@@ -145,7 +145,7 @@ pub(super) async fn of_topic(viewer: &Viewer, notices: &Notices, name: &str) -> 
 
 fn summary(link: &LinkStatus) -> Value {
     let spec = link.spec.clone().unwrap_or_default();
-    let obstacle = obstacles(link)
+    let obstacle = link_obstacles(link)
         .into_iter()
         .find(|obstacle| obstacle.kind.blocks_promotion(false));
     values! {

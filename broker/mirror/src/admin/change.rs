@@ -10,7 +10,7 @@ use logd_cluster::{MirrorCommand, MirrorState, TopicId};
 use logd_proto::rpc::internal::mirror::{
     Action, ChangeRequest, ChangeResponse, LinkStatus, TopicState, TopicStatus,
 };
-use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, obstacles};
+use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, link_obstacles};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -221,7 +221,7 @@ async fn delete(
 }
 
 fn require_complete(status: &LinkStatus, accepts_data_loss: bool) -> Result<(), Status> {
-    let mut found = obstacles(status);
+    let mut found = link_obstacles(status);
     found.retain(|obstacle| obstacle.kind.blocks_preparation(accepts_data_loss));
     match found.is_empty() {
         true => Ok(()),
@@ -236,7 +236,7 @@ async fn finish_copying(
     accepts_data_loss: bool,
 ) -> Result<Vec<String>, Status> {
     let judge = |status: &LinkStatus| {
-        let mut found = obstacles(status);
+        let mut found = link_obstacles(status);
         found.retain(|obstacle| obstacle.kind.blocks_promotion(accepts_data_loss));
         match found
             .iter()

@@ -13,7 +13,7 @@ use logd_client_core::{Admin, ErrorCode, OffsetAt, raw};
 use logd_cluster::LinkOptions;
 use logd_proto::record_batch::batches;
 use logd_proto::rpc::internal::mirror::{CheckResponse, Finding};
-use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
+use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ pub async fn check(
     }
     Box::pin(check_security(&source, &mut response.findings)).await;
     // The link may exist already. Name conflicts were examined above, with the new patterns.
-    for obstacle in status.links.iter().flat_map(obstacles) {
+    for obstacle in status.links.iter().flat_map(link_obstacles) {
         if obstacle.kind != ObstacleKind::Blocked
             && obstacle.topic().is_none_or(|topic| filter.has_topic(topic))
         {

@@ -14,7 +14,9 @@ use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::internal::mirror::{
     FindingCause, LinkStatus, PartitionStatus, TopicState, TopicStatus,
 };
-use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, obstacles, topic_obstacles};
+use logd_proto::rpc::mirror_completeness::{
+    Obstacle, ObstacleKind, link_obstacles, topic_obstacles,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -104,7 +106,7 @@ impl StatusRefresh<'_> {
                     }
                 }
             }
-            let is_settled = open.is_empty() && !obstacles(&judged).iter().any(is_pending);
+            let is_settled = open.is_empty() && !link_obstacles(&judged).iter().any(is_pending);
             if is_settled || is_hopeless || Instant::now() >= deadline {
                 Box::pin(self.sync(&source, &found, &mut status)).await?;
                 for (topic, judged) in status.topics.iter_mut().zip(judged.topics) {
@@ -112,7 +114,8 @@ impl StatusRefresh<'_> {
                 }
                 for (topic, partition) in open.keys() {
                     let why = format!("an open transaction in partition {partition} has not ended");
-                    let finding = ObstacleKind::Waiting.finding(format!("topic {topic}"), why);
+                    let finding =
+                        ObstacleKind::Waiting.typed_finding(format!("topic {topic}"), why);
                     status.findings.push(finding.with_cause(
                         FindingCause::OpenTransaction,
                         topic,
@@ -185,7 +188,7 @@ impl StatusRefresh<'_> {
                     None => absence(&view, link, &filter, name).finding(name),
                     Some((_, mirror)) => mirror.state.fetches().then(|| {
                         ObstacleKind::Waiting
-                            .finding(format!("topic {name}"), "has just been added")
+                            .typed_finding(format!("topic {name}"), "has just been added")
                     }),
                 });
             }

@@ -99,7 +99,7 @@ pub async fn missing_prefixes(
                 let why = format!(
                     "partition {index} starts at offset {start}, and the source's at {first}: resync the topic"
                 );
-                findings.push(ObstacleKind::Loss.finding(format!("topic {topic}"), why));
+                findings.push(ObstacleKind::Loss.typed_finding(format!("topic {topic}"), why));
             }
         }
     }

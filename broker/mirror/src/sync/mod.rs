@@ -17,7 +17,7 @@ use crate::link::Link;
 use crate::status::link_status;
 use logd_cluster::{ClusterState, MirrorState};
 use logd_proto::rpc::internal::mirror::FindingCause;
-use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
+use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -84,7 +84,7 @@ async fn sync_offsets(context: &MirrorContext, link: &Link) {
         let begun = Instant::now();
         let round = async {
             let status = link_status(context, &link.name).await?;
-            *link.obstacles.lock() = obstacles(&status)
+            *link.obstacles.lock() = link_obstacles(&status)
                 .iter()
                 .map(|obstacle| obstacle.kind)
                 .collect();
@@ -110,7 +110,7 @@ async fn sync_offsets(context: &MirrorContext, link: &Link) {
                 // Otherwise these groups would still look ready to move.
                 let unmoved = report.groups.iter().filter(|group| !group.is_active_here);
                 report.findings.extend(unmoved.map(|group| {
-                    ObstacleKind::Unknown.finding(
+                    ObstacleKind::Unknown.typed_finding(
                         format!("group {}", group.name),
                         "the last copy of the offsets failed",
                     )

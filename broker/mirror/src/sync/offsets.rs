@@ -146,7 +146,7 @@ impl GroupReport {
     ) {
         let message = format!("its offset in {}-{} {why}", at.topic, at.partition);
         let new = kind
-            .finding(format!("group {}", self.status.name), message)
+            .typed_finding(format!("group {}", self.status.name), message)
             .with_cause(cause, &at.topic, Some(at.partition));
         let is_alike = |known: &Finding| {
             (known.kind, known.cause) == (new.kind, new.cause)
@@ -207,7 +207,7 @@ impl OffsetSync {
                     "a coordinator of the source is moving or offline, so groups may be missing";
                 report
                     .findings
-                    .push(ObstacleKind::Unknown.finding("groups", why));
+                    .push(ObstacleKind::Unknown.typed_finding("groups", why));
             }
         }
         // For the same reason, groups that were copied before are looked up by name.

@@ -71,8 +71,8 @@ impl Absence {
             Self::Unselected => return None,
             Self::Omitted(why) => finding(false, subject, why),
             Self::NameTaken => finding(true, subject, "not mirrored, because a topic of that name exists here; delete or exclude it"),
-            Self::LinkStopped => ObstacleKind::Unknown.finding(subject, "not mirrored, because the link adds no topics; resume the link, or exclude the topic"),
-            Self::Due => ObstacleKind::Waiting.finding(subject, "not mirrored yet"),
+            Self::LinkStopped => ObstacleKind::Unknown.typed_finding(subject, "not mirrored, because the link adds no topics; resume the link, or exclude the topic"),
+            Self::Due => ObstacleKind::Waiting.typed_finding(subject, "not mirrored yet"),
         })
     }
 }

@@ -3,7 +3,7 @@
 use super::fixture::*;
 use crate::common::requests::*;
 use logd_proto::ErrorCode;
-use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
+use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
 
 /// Held at 14, and the build's.
 const LEVELS: [&str; 2] = ["14", "0"];
@@ -20,7 +20,7 @@ async fn linked(source: &Member, level: &str) -> Target {
 
 async fn until_kinds(target: &Target, expected: &[ObstacleKind]) -> LinkStatus {
     let holds = |link: &LinkStatus| {
-        obstacles(link)
+        link_obstacles(link)
             .iter()
             .map(|obstacle| &obstacle.kind)
             .eq(expected)

@@ -8,7 +8,7 @@ use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, escaped};
 use logctl_common::{args, confirm};
 use logd_proto::rpc::internal::mirror::{self as api, Action};
-use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
+use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 use tokio::time::MissedTickBehavior;
@@ -294,7 +294,7 @@ async fn warn_of_refused_writes(
             .warn("refused writes could not be checked; see `logctl mirror status`");
         return;
     };
-    for obstacle in links.iter().flat_map(obstacles) {
+    for obstacle in links.iter().flat_map(link_obstacles) {
         if obstacle.kind == ObstacleKind::Refused {
             context.out.warn(&escaped(&format!(
                 "{obstacle}; send those records again, then run `logctl mirror acknowledge`"

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use logd_proto::rpc::mirror_completeness::obstacles;
+use logd_proto::rpc::mirror_completeness::link_obstacles;
 use serde::Serialize;
 
 use super::model;
@@ -27,7 +27,7 @@ impl MirrorHealth {
         let mut warnings = Vec::new();
         for link in &links {
             let mut reported = BTreeSet::new();
-            for obstacle in obstacles(link) {
+            for obstacle in link_obstacles(link) {
                 if !obstacle.kind.needs_attention()
                     || (obstacle.partition.is_some()
                         && !reported.insert((obstacle.subject.clone(), obstacle.kind)))

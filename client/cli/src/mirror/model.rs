@@ -2,7 +2,7 @@
 
 use logctl_common::output::json_fields;
 use logd_proto::rpc::internal::mirror::{self as api, TopicState};
-use logd_proto::rpc::mirror_completeness::{Obstacle, obstacles};
+use logd_proto::rpc::mirror_completeness::{Obstacle, link_obstacles};
 use serde_json::Value;
 
 pub fn name(link: &api::LinkStatus) -> &str {
@@ -132,7 +132,7 @@ pub fn link_json(link: &api::LinkStatus) -> Value {
     let groups = link.groups.iter().map(|group| {
         json_fields!(group; name, is_active_here, is_active_on_source, behind_records, ahead_records, error)
     });
-    let obstacles = obstacles(link);
+    let obstacles = link_obstacles(link);
     serde_json::json!({
         "name": spec.name,
         "topics_pattern": spec.topics,

@@ -10,7 +10,7 @@ use logctl_common::output::{Shown, Table, or_dash};
 use logd_client_tools::inspect::times;
 use logd_proto::rpc::internal::mirror as api;
 use logd_proto::rpc::mirror_completeness::{
-    Obstacle, ObstacleKind, obstacles, topic_obstacles, worst_by_subject,
+    Obstacle, ObstacleKind, link_obstacles, topic_obstacles, worst_obstacles,
 };
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -49,7 +49,7 @@ impl Shown for Status {
     fn table(&self) -> String {
         let mut tables = Vec::new();
         for link in &self.links {
-            let worst = worst_by_subject(link);
+            let worst = worst_obstacles(link);
             tables.extend([summary(link), topics(link, &worst)]);
             tables.extend(self.shows_partitions.then(|| partitions(link)));
             tables.extend([groups(link, &worst), findings(&link.findings)]);
@@ -89,7 +89,7 @@ fn summary(link: &api::LinkStatus) -> Table {
     for error in &link.errors {
         row("error", error.clone());
     }
-    let mut missing = obstacles(link);
+    let mut missing = link_obstacles(link);
     missing.retain(|obstacle| obstacle.kind.blocks_promotion(false));
     row(
         "complete",

@@ -9,7 +9,7 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, escaped, or_dash};
 use logd_proto::rpc::internal::mirror as api;
-use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, obstacles};
+use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, link_obstacles};
 use serde::{Serialize, Serializer};
 use tonic::Code;
 
@@ -256,7 +256,7 @@ impl IdleTransactions {
                 || (self.0.as_ref().is_none_or(|before| before.contains(&name))
                     && idle.insert(name))
         });
-        let mut failing = obstacles(status);
+        let mut failing = link_obstacles(status);
         failing.retain(|obstacle| fails_verification(obstacle, accepts_data_loss));
         self.0.insert(idle).len() == failing.len() && !failing.is_empty()
     }
@@ -296,7 +296,7 @@ pub async fn run(
     }
     let mut verification = Verification {
         topics: Vec::new(),
-        obstacles: obstacles(&status),
+        obstacles: link_obstacles(&status),
     };
     let mut missing = verification.obstacles.clone();
     missing.retain(|obstacle| fails_verification(obstacle, options.accept_data_loss));
@@ -304,7 +304,7 @@ pub async fn run(
     for note in status
         .findings
         .iter()
-        .filter(|finding| Obstacle::of_finding(finding).is_none())
+        .filter(|finding| Obstacle::of_typed_finding(finding).is_none())
     {
         context
             .out
@@ -363,11 +363,9 @@ mod tests {
     fn overlapping_transactions_are_awaited_once_and_only_if_nothing_else_fails() {
         let open_in = |partitions: &[i32]| {
             let open = |index: &i32| {
-                ObstacleKind::Waiting.finding("topic t", "open").with_cause(
-                    api::FindingCause::OpenTransaction,
-                    "t",
-                    Some(*index),
-                )
+                ObstacleKind::Waiting
+                    .typed_finding("topic t", "open")
+                    .with_cause(api::FindingCause::OpenTransaction, "t", Some(*index))
             };
             api::LinkStatus {
                 findings: partitions.iter().map(open).collect(),

@@ -2,7 +2,7 @@
 
 use crate::Viewer;
 use crate::render::Notices;
-use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
+use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
 
 /// Returns whether there is a warning, which includes a status that is unknown.
 pub(super) async fn warn(viewer: &Viewer, page: &Notices) -> bool {
@@ -39,7 +39,7 @@ async fn mirror_error(viewer: &Viewer, notices: &Notices) -> Option<String> {
         return None;
     }
     let status = notices.fetch("the links", viewer.mirror_status()).await?;
-    let all = status.links.iter().flat_map(obstacles);
+    let all = status.links.iter().flat_map(link_obstacles);
     let worst = all.min_by_key(|obstacle| std::cmp::Reverse(obstacle.kind))?;
     if worst.kind == ObstacleKind::Failure {
         return Some(worst.to_string());
