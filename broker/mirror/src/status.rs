@@ -201,7 +201,8 @@ pub async fn cluster_status(context: &MirrorContext, name: &str) -> api::StatusR
                     }
                 }
             }
-            Err(QueryError::Dead) => {}
+            // Only the controller knows of offset conflicts.
+            Err(QueryError::Dead) if context.cluster.metadata.controller_id() != Some(node) => {}
             Err(error) => {
                 for link in &mut all.links {
                     link.errors.push(error.of_broker(node).to_string());

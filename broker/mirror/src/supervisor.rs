@@ -69,7 +69,9 @@ struct LinkTasks {
 
 impl LinkTasks {
     fn new(context: &Arc<MirrorContext>, link: Link) -> Self {
-        let link = Arc::new(link);
+        let kept = context.links.lock().get(&link.name).cloned();
+        let kept = kept.filter(|kept| kept.source_cluster == link.source_cluster);
+        let link = kept.unwrap_or_else(|| Arc::new(link));
         context.links.lock().insert(link.name.clone(), link.clone());
         Self {
             context: context.clone(),
@@ -266,6 +268,10 @@ impl LinkTasks {
 
 impl Drop for LinkTasks {
     fn drop(&mut self) {
+        // The restarted task needs the losses and conflicts that only this link knows.
+        if std::thread::panicking() {
+            return;
+        }
         self.context.links.lock().remove(&self.link.name);
         record_mirror_sample(&self.link.name, MirrorSample::default());
         record_obstacles(&self.link.name, &[]);

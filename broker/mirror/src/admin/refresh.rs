@@ -62,6 +62,11 @@ impl StatusRefresh<'_> {
             .filter(|node| !self.context.stores_losses() || Some(**node) == controller);
         status.errors = needed
             .map(|node| format!("broker {node}: its status is unknown"))
+            .chain(
+                controller
+                    .is_none()
+                    .then(|| "the cluster has no controller".into()),
+            )
             .collect();
         Ok(LinkStatus {
             groups: Vec::new(),

@@ -106,6 +106,22 @@ impl Admin {
             group.error_code,
             group.error_message.as_deref(),
         )?;
+        // A failed partition has no start offset either, but may have a backlog.
+        for partition in group.topics.iter().flat_map(|topic| &topic.partitions) {
+            let is_invisible = matches!(
+                ErrorCode::from_code(partition.error_code),
+                ErrorCode::UnknownTopicOrPartition
+                    | ErrorCode::UnknownTopicId
+                    | ErrorCode::TopicAuthorizationFailed
+            );
+            if !is_invisible {
+                AdminError::check(
+                    &format!("group {id:?}"),
+                    partition.error_code,
+                    partition.error_message.as_deref(),
+                )?;
+            }
+        }
         let offsets = group.topics.iter().flat_map(|topic| {
             let started = topic.partitions.iter().filter(|p| p.start_offset >= 0);
             started.map(|partition| CommittedOffset {
