@@ -349,7 +349,8 @@ fn objects(folder: &Path, directory: &str) -> Vec<PathBuf> {
 
 fn remove_snapshots_except(folder: &TempDir, kept: &[PathBuf]) {
     for path in objects(folder.path(), "metadata") {
-        if !kept.contains(&path) {
+        // An upload in progress is renamed when it ends.
+        if !kept.contains(&path) && !path.to_string_lossy().contains('#') {
             fs::remove_file(path).expect("a snapshot");
         }
     }

@@ -86,7 +86,7 @@ fn the_whole_is_shown(cluster: &Cluster) {
     let level = info["feature_level"].to_string();
     assert_eq!(ids(&info["builds"][level]).len(), 4, "{info:#}");
 
-    let health = cluster.run(&["cluster", "health"]);
+    let health = cluster.run(&["cluster", "health", "--wait", "healthy"]);
     begins(health.code(0), &["CHECK", "STATE", "DETAIL"]);
     assert_eq!(health.out.lines().count(), 8, "{health:#?}");
 
@@ -366,7 +366,7 @@ fn a_broker_that_dies_is_missed(cluster: &Cluster) {
     let begun = Instant::now();
     let ill = loop {
         let health = as_json(cluster, &["cluster", "health"]);
-        if health.code != Some(0) {
+        if health.code != Some(0) && !ids(&health.code(6).json()["dead_brokers"]).is_empty() {
             break health.code(6).json();
         }
         assert!(begun.elapsed() < PATIENCE, "nobody misses it");

@@ -165,6 +165,7 @@ async fn a_damaged_object_stops_consumers_until_it_is_repaired() {
             "{cause}"
         );
         until_status(&broker, "the loss", is_lost).await;
+        until_status(&broker, "the controller", |s| s.metadata.is_some()).await;
         let request = VerifyRequest {
             topic: "t".into(),
             ..VerifyRequest::default()
