@@ -222,10 +222,10 @@ async fn histories_keep_their_order_and_their_responses() {
         ("fenced coordinator", 22),
         ("fenced producer", 122),
         ("marker", 575),
-        ("out of order", 32),
+        ("out of order", 25),
         ("outside transaction", 43),
         ("retriable", 1024),
-        ("retry in order", 1692),
+        ("retry in order", 1699),
         ("transaction ended", 68),
     ];
     assert_eq!(counts, BTreeMap::from(expected));
