@@ -452,7 +452,7 @@ class KcatMember(Member):
 
 
 def once_loaded(action):
-    """The action's answer; a coordinator that still reads its log after a start may say so for a while."""
+    """The action's answer; after a start, a coordinator may still read its log, or move to its preferred broker."""
     def attempt():
         try:
             return [action()]
