@@ -40,7 +40,8 @@ INVALID_RECORD = {"kcat": "failed to validate record", "confluent-kafka": "INVAL
                   "aiokafka": "UnknownError", "kafkajs": "failed the validation", "java": "InvalidRecordException",
                   "franz-go": "INVALID_RECORD", "sarama": "failed the validation"}
 # How each says that a coordinator still reads its log.
-LOADING = ["NOT_COORDINATOR", "COORDINATOR_LOAD_IN_PROGRESS", "is not coordinated by this broker", "is still loading offsets"]
+LOADING = ["NOT_COORDINATOR", "COORDINATOR_LOAD_IN_PROGRESS", "is not coordinated by this broker", "is still loading offsets",
+           "not the correct coordinator"]
 
 
 def b64(data):

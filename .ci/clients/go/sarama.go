@@ -129,6 +129,8 @@ func (s saramaClient) read(ctx context.Context, wanted *wanted, start *int64) er
 	}
 	config := saramaSettings()
 	config.Consumer.Return.Errors = true
+	// Opening a partition takes two requests, each of which can wait behind a fetch of those that are open.
+	config.Consumer.MaxWaitTime = 20 * time.Millisecond
 	consumer, err := sarama.NewConsumer(s.bootstrap, config)
 	if err != nil {
 		return err
