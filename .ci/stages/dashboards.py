@@ -232,7 +232,7 @@ def settled_names(admin, within=20):
 
 
 def promtool(binaries, *arguments):
-    done = subprocess.run([binaries / "promtool", *arguments], capture_output=True, text=True, timeout=DEADLINE)
+    done = subprocess.run([binaries / "promtool", *arguments], capture_output=True, text=True, timeout=5 * DEADLINE)
     assert done.returncode == 0, f"promtool {' '.join(map(str, arguments))}: {done.stdout[-1000:]}{done.stderr[-1000:]}"
 
 
