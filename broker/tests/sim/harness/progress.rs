@@ -72,7 +72,7 @@ impl World {
                         .voters
                         .iter()
                         .filter_map(|disk| self.ready_broker(*disk));
-                    if voters.count() >= original.len()
+                    if voters.count() >= original.len().min(assigned.len())
                         && let Some(leader) = self
                             .serving_leader(*partition)
                             .and_then(|b| b.partition(*partition))
