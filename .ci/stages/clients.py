@@ -332,6 +332,9 @@ class Matrix:
                 settled([third], GROUP_PARTITIONS, DEADLINE, "one takes over after the other died")
                 fourth = join("d")
                 settled([third, fourth], GROUP_PARTITIONS, DEADLINE, "a new member gets its part")
+                # The last commit of a member that closes during a rebalance is refused.
+                third.stop()
+                settled([fourth], GROUP_PARTITIONS, DEADLINE, "the last member holds everything")
         finally:
             for member in members:
                 if member.process.poll() is None:
