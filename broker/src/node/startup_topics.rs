@@ -44,7 +44,7 @@ pub(super) async fn create(
                 Box::pin(create_one(&admin, &topic)).await;
             }
         });
-        // Whoever starts the next broker may be waiting for this one to be ready.
+        // An orchestrator may start the next broker only after this one is ready.
         if replicas > expected_brokers || timeout_at(deadline, finished).await.is_err() {
             warn!(
                 "resources.create_topics: {name} will be created once {replicas} brokers are running"
