@@ -50,15 +50,47 @@ impl SupervisedTask {
         self.injected_panic.notify_one();
     }
 
-    async fn run(&self, future: TaskFuture) -> std::thread::Result<()> {
-        let run = async {
-            tokio::select! {
-                biased;
-                () = future => self.has_returned.store(true, Ordering::Relaxed),
-                () = self.injected_panic.notified() => resume_unwind(Box::new("injected")),
-            }
+    async fn run(&self, future: TaskFuture) {
+        tokio::select! {
+            biased;
+            () = future => self.has_returned.store(true, Ordering::Relaxed),
+            () = self.injected_panic.notified() => resume_unwind(Box::new("injected")),
+        }
+    }
+}
+
+/// Restarts a loop whose owner, such as a peer's link, keeps the task's handle itself.
+#[derive(Debug)]
+pub struct PanicRestart {
+    name: &'static str,
+    backoff: Duration,
+}
+
+impl PanicRestart {
+    pub fn new(name: &'static str) -> Self {
+        Self {
+            name,
+            backoff: Duration::ZERO,
+        }
+    }
+
+    /// Runs the loop once. After a panic, waits for the backoff and returns true.
+    pub async fn must_repeat(&mut self, run: impl Future<Output = ()>) -> bool {
+        let started = Instant::now();
+        if AssertUnwindSafe(run).catch_unwind().await.is_ok() {
+            return false;
+        }
+        self.backoff = match started.elapsed() > BACKOFF_MAX {
+            true => BACKOFF_MIN,
+            false => (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX),
         };
-        AssertUnwindSafe(run).catch_unwind().await
+        error!(
+            task = self.name,
+            backoff = ?self.backoff,
+            "a background task panicked, and is restarted"
+        );
+        sleep(self.backoff).await;
+        true
     }
 }
 
@@ -135,7 +167,11 @@ impl TaskSupervisor {
     fn start(&mut self, name: &'static str, policy: PanicPolicy, future: TaskFuture) {
         let (task, failed) = (self.register(name, policy), self.failed.clone());
         self.running.spawn(async move {
-            if task.run(future).await.is_err() {
+            if AssertUnwindSafe(task.run(future))
+                .catch_unwind()
+                .await
+                .is_err()
+            {
                 error!(
                     task = name,
                     "a background task panicked, and runs again only after a restart of the broker"
@@ -150,19 +186,8 @@ impl TaskSupervisor {
     fn start_restarting(&mut self, name: &'static str, factory: TaskFactory) {
         let (task, mut future) = (self.register(name, PanicPolicy::Restart), factory());
         self.running.spawn(async move {
-            let (mut backoff, mut started) = (Duration::ZERO, Instant::now());
-            while task.run(future).await.is_err() {
-                backoff = match started.elapsed() > BACKOFF_MAX {
-                    true => BACKOFF_MIN,
-                    false => (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX),
-                };
-                error!(
-                    task = name,
-                    ?backoff,
-                    "a background task panicked, and is restarted"
-                );
-                sleep(backoff).await;
-                started = Instant::now();
+            let mut restart = PanicRestart::new(name);
+            while restart.must_repeat(task.run(future)).await {
                 future = std::panic::catch_unwind(AssertUnwindSafe(&factory))
                     .unwrap_or_else(|panic| Box::pin(async move { resume_unwind(panic) }));
                 task.restarts.fetch_add(1, Ordering::Relaxed);

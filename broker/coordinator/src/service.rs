@@ -9,21 +9,27 @@ use crate::log::{Lease, StateLog};
 use crate::shard::{Shard, ShardFactory};
 use crate::spec::ServiceSpec;
 use crate::worker::{Envelope, Receipt, Worker};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
+use logd_base::tasks::PanicRestart;
 use logd_base::watch;
 use logd_proto::offsets_topic::partition_of;
 use logd_replication::partition::Clock;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 /// How many messages may wait for one shard. Further senders wait, and their connections with them.
 const MAILBOX_MAX: usize = 1024;
 
 /// How long a sender waits for a full mailbox.
 const ENQUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A worker that has panicked is replaced after this long, or by the next request.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Where a shard sends its response to one request.
 pub type Responder<T> = oneshot::Sender<T>;
@@ -63,6 +69,8 @@ impl<M: Send + 'static> Service<M> {
         clock: Clock,
         factory: impl Fn(i32) -> F + Send + Sync + 'static,
     ) -> Arc<Self> {
+        let worker_panicked = Arc::new(Notify::new());
+        let panicked = worker_panicked.clone();
         let spawn_worker = move |partition, log| {
             let (sender, mailbox) = mpsc::channel(MAILBOX_MAX);
             let worker = Worker {
@@ -73,27 +81,52 @@ impl<M: Send + 'static> Service<M> {
                 factory: factory(partition),
                 mailbox,
             };
-            tokio::spawn(worker.run());
+            let panicked = panicked.clone();
+            tokio::spawn(async move {
+                if AssertUnwindSafe(worker.run()).catch_unwind().await.is_err() {
+                    let topic = spec.topic;
+                    tracing::error!(topic, partition, "a coordinator panicked, and is restarted");
+                    tokio::time::sleep(RESTART_DELAY).await;
+                    panicked.notify_one();
+                }
+            });
             sender
         };
-        let changes = host.replica_changes();
+        let mut changes = host.replica_changes();
         let service = Arc::new(Self {
             spec,
             host,
             spawn_worker: Box::new(spawn_worker),
             workers: Mutex::default(),
         });
-        tokio::spawn(Self::follow_replicas(Arc::downgrade(&service), changes));
+        let weak = Arc::downgrade(&service);
+        tokio::spawn(async move {
+            let mut restart = PanicRestart::new(spec.topic);
+            while restart
+                .must_repeat(Self::follow_replicas(&weak, &mut changes, &worker_panicked))
+                .await
+            {}
+        });
         service
     }
 
     /// Starts a worker with each replica, so that a shard is loaded on election and its timers run
     /// without any request.
-    async fn follow_replicas(service: Weak<Self>, mut changes: watch::Receiver<()>) {
+    async fn follow_replicas(
+        service: &Weak<Self>,
+        changes: &mut watch::Receiver<()>,
+        worker_panicked: &Notify,
+    ) {
         changes.mark_changed();
-        while changes.changed().await.is_ok()
-            && let Some(service) = service.upgrade()
-        {
+        loop {
+            let is_open = tokio::select! {
+                biased;
+                changed = changes.changed() => changed.is_ok(),
+                () = worker_panicked.notified() => true,
+            };
+            let Some(service) = service.upgrade().filter(|_| is_open) else {
+                return;
+            };
             service.workers.lock().retain(|_, worker| worker.is_alive());
             for partition in service.partitions() {
                 service.worker(partition);

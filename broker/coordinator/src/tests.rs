@@ -175,6 +175,20 @@ async fn a_shard_is_loaded_on_election_without_a_request() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shard_that_panics_is_loaded_again_without_a_request() {
+    let (log, factory) = (MemoryLog::leading(), ListFactory::default());
+    let mut activated = factory.0.subscribe();
+    let service = runtime_over(log).register(SPEC, move |_| factory.clone());
+    let service = service.unwrap();
+    activated.changed().await.unwrap();
+    let panics = Box::new(|_: Written| std::panic::resume_unwind(Box::new("injected")));
+    let message = Message::Push("a", WriteClass::Essential, panics);
+    service.notify(0, message).await.unwrap();
+    let reloaded = tokio::time::timeout(Duration::from_secs(60), activated.changed());
+    assert!(matches!(reloaded.await, Ok(Ok(()))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn writes_and_replay_report_the_same_positions() {
     let list = Fixture::new(SPEC);
     let mut written = join_all(["a", "b", "c"].map(|value| list.push(value))).await;

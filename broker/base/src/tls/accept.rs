@@ -5,6 +5,7 @@
 
 use super::{Ahead, Stream};
 use crate::metrics;
+use crate::tasks::PanicRestart;
 use logd_crypto::Rejection;
 use rustls::ServerConfig;
 use socket2::{SockRef, TcpKeepalive};
@@ -67,30 +68,46 @@ where
 {
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
-        let mut shaking = VecDeque::new();
-        loop {
-            let accepted = tokio::select! {
-                accepted = socket.accept() => accepted,
-                () = sender.closed() => return,
-            };
-            let (socket, peer) = match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    // Out of descriptors, most likely: accepting again at once would only spin.
-                    warn!(port, %error, "accepting failed");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                    continue;
-                }
-            };
-            if let Err(error) = set_options(&socket) {
-                warn!(%peer, %error, "a socket's options were refused");
-            }
-            make_room(&mut shaking);
-            let shaken = shake(ready(socket, peer), sender.clone(), port, peer);
-            shaking.push_back(tokio::spawn(shaken).abort_handle());
-        }
+        let mut restart = PanicRestart::new("listener");
+        while restart
+            .must_repeat(accept_loop(&socket, port, &ready, &sender))
+            .await
+        {}
     });
     receiver
+}
+
+async fn accept_loop<T, F>(
+    socket: &TcpListener,
+    port: &'static str,
+    ready: &impl Fn(TcpStream, SocketAddr) -> F,
+    sender: &mpsc::Sender<T>,
+) where
+    T: Send + 'static,
+    F: Future<Output = Result<T, String>> + Send + 'static,
+{
+    let mut shaking = VecDeque::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = socket.accept() => accepted,
+            () = sender.closed() => return,
+        };
+        let (socket, peer) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                // Out of descriptors, most likely: accepting again at once would only spin.
+                warn!(port, %error, "accepting failed");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        if let Err(error) = set_options(&socket) {
+            warn!(%peer, %error, "a socket's options were refused");
+        }
+        make_room(&mut shaking);
+        let shaken = shake(ready(socket, peer), sender.clone(), port, peer);
+        shaking.push_back(tokio::spawn(shaken).abort_handle());
+    }
 }
 
 /// What is written goes out at once, and a client whose machine is gone is noticed.
@@ -143,6 +160,22 @@ mod tests {
         let _client = TcpStream::connect(address).await.unwrap();
         let socket = ready.recv().await.unwrap();
         assert!(SockRef::from(&socket).keepalive().unwrap());
+    }
+
+    #[tokio::test]
+    async fn accepting_continues_after_a_panic() {
+        let socket = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let has_panicked = std::sync::atomic::AtomicBool::new(false);
+        let mut ready = accept(socket, "rpc", move |_, peer| {
+            if !has_panicked.swap(true, std::sync::atomic::Ordering::Relaxed) {
+                std::panic::resume_unwind(Box::new("injected"));
+            }
+            async move { Ok(peer) }
+        });
+        let _first = TcpStream::connect(address).await.unwrap();
+        let second = TcpStream::connect(address).await.unwrap();
+        assert_eq!(ready.recv().await, second.local_addr().ok());
     }
 
     #[tokio::test]

@@ -22,6 +22,7 @@ use super::transport::{PeerChannel, ResponseStream};
 use super::{PeerAddress, PeerRequestHandler};
 use crate::raft::{CallError, DiskId, Lane};
 use futures_util::StreamExt;
+use logd_base::tasks::PanicRestart;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{IdentifyRequest, IdentifyResponse, Ping};
@@ -185,6 +186,13 @@ fn refused(address: &str, why: String) -> RpcError {
 
 impl LinkTask {
     async fn run(self) {
+        let mut restart = PanicRestart::new("peer-link");
+        while restart.must_repeat(self.keep_connected()).await {
+            self.disconnect("its link is restarting");
+        }
+    }
+
+    async fn keep_connected(&self) {
         let mut pause = REDIAL_MIN;
         loop {
             let error = match self.dial().await {
