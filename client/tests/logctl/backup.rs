@@ -417,7 +417,11 @@ fn a_topic_that_a_restore_left_behind_is_a_loss_until_it_is_restored_or_acknowle
     let losses = errors(&broker);
     assert_eq!(losses.len(), 2, "{losses:?}");
     let remedy = losses[0].split('`').nth(1).expect("a command");
-    run(&broker, remedy.trim_start_matches("logctl ")).code(0);
+    let remedy = remedy.trim_start_matches("logctl ");
+    // A restore to a point in time may omit later records.
+    run(&broker, &format!("{remedy}-earlier --at 2200-01-01")).code(0);
+    assert_eq!(errors(&broker), losses);
+    run(&broker, remedy).code(0);
     run(&broker, "consume NAME -e").out("x\n");
     run(&broker, "backup verify --timeout 3m")
         .code(6)

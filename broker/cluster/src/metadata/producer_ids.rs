@@ -87,6 +87,7 @@ mod tests {
                 copying: [].into(),
                 with_cluster: cluster.is_some(),
                 skips_damaged: false,
+                recovers_left_behind: false,
             };
             Command::Remote(RemoteCommand::Restore {
                 topics: vec![(topic(2), source)],

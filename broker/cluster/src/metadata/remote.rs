@@ -24,6 +24,13 @@ impl RemoteCommand {
                 cluster: Some(cluster),
                 ..
             } if !cluster.left_behind.is_empty() => return FeatureLevel::TOPICS_LEFT_BEHIND,
+            Self::Restore { topics, .. }
+                if topics
+                    .iter()
+                    .any(|(_, restore)| restore.recovers_left_behind) =>
+            {
+                return FeatureLevel::TOPICS_LEFT_BEHIND;
+            }
             Self::ForgetLeftBehind(_) => return FeatureLevel::TOPICS_LEFT_BEHIND,
             Self::Restore {
                 topics,
@@ -77,7 +84,7 @@ pub(super) fn apply_remote(state: &mut ClusterState, command: RemoteCommand) -> 
             let remote = Arc::make_mut(&mut state.remote);
             if let Some(restore) = remote.restores.get_mut(&topic) {
                 restore.copying.remove(&partition);
-                if restore.copying.is_empty() {
+                if restore.copying.is_empty() && restore.recovers_left_behind {
                     remote.left_behind.remove(&restore.source_topic);
                 }
             }

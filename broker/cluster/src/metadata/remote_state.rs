@@ -77,6 +77,9 @@ pub struct TopicRestore {
     /// What is damaged is omitted, and recorded as lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_damaged: bool,
+    /// It brings the newest records of a topic in [`RemoteState::left_behind`], which then is no loss any more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recovers_left_behind: bool,
 }
 
 /// What a cluster restore brings besides topics.

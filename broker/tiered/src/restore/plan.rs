@@ -365,6 +365,7 @@ impl Planner<'_> {
             true => topic_defaults(self.context, [&self.context.cluster.view(), &source.state]),
             false => self.context.settings.snapshot().topics.clone(),
         };
+        let view = self.context.cluster.view();
         let definitions: Vec<_> = chosen.iter().map(|(topic, _)| topic.clone()).collect();
         for (topic, mut record) in chosen.iter().zip(self.place(&definitions, replaced)?) {
             let (definition, catalogs) = topic;
@@ -387,6 +388,8 @@ impl Planner<'_> {
                 manifests,
                 with_cluster,
                 skips_damaged: self.options.accept_data_loss,
+                recovers_left_behind: self.options.at_ms.is_none()
+                    && view.remote.left_behind.contains_key(&definition.id),
             };
             self.topics.push((record, restore));
         }
