@@ -1,7 +1,7 @@
 //! What brokers write into the metadata log, and what comes back: commands, what they carry, answers.
 //!
 //! Invariant: this is a format. What a released build has written decodes for ever, so names stay as they are, and what
-//! is new may be absent. A new command, or a new value in an old one, needs a feature level (`features`).
+//! is new may be absent. A new command, or a new value in an old one, needs a feature level (`command_level`).
 //! Not here: what a command comes to (`state` and its neighbours), and who may write it when (`features`).
 
 use super::level::{AboveLevel, FeatureLevel};

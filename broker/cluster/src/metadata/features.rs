@@ -1,11 +1,12 @@
-//! Which feature level a command needs, and when the cluster's level rises. Pure, part of the state.
+//! Whether the cluster's feature level admits a command, and when the level rises. Pure, part of the state.
 //!
 //! Promise: a command is written only when every registered broker's build understands it, so an upgrade one
 //! broker at a time stops nobody. The level rises when the last of them is upgraded, and never falls.
 //! Invariant: the command that raises the level names the starts of all brokers for which it was
 //! decided, and is void if one has started since. A leader or a snapshot from before there were
 //! levels passes on the starts, but not what builds understand.
-//! Not here: the levels (`level`), when the next one is asked for (`controller`), who is refused a connection (`peers`).
+//! Not here: the levels (`level`), which one a command needs (`command_level`),
+//! when the next one is asked for (`controller`), who is refused a connection (`peers`).
 
 use super::command::{Alteration, Answer, Command, ConfigChange, Refusal};
 use super::level::{AboveLevel, FeatureLevel};
@@ -23,96 +24,6 @@ pub(crate) const MIN_INSYNC: &str = "min.insync.replicas";
 /// Replicas of the partition that has the fewest.
 pub(crate) fn fewest(partitions: &[Vec<i32>]) -> usize {
     partitions.iter().map(Vec::len).min().unwrap_or(usize::MAX)
-}
-
-/// The lowest level at which every broker accepts all of these values.
-fn taken_since<'a>(values: impl Iterator<Item = (&'a String, &'a String)>) -> FeatureLevel {
-    let levels = values.map(|(name, value)| topic_config::since(name, value));
-    FeatureLevel::new(levels.max().unwrap_or_default())
-}
-
-fn broker_setting_since(name: &str) -> FeatureLevel {
-    let prefixes = [
-        ("group.share.", FeatureLevel::SHARE_GROUPS),
-        ("errors.deadletterqueue.", FeatureLevel::SHARE_GROUPS),
-        ("max.connection.creation.rate", FeatureLevel::ALL_QUOTAS),
-        ("logd.balance.repair", FeatureLevel::REPLICA_PLACEMENT),
-        ("logd.balance.", FeatureLevel::GOSSIP),
-        ("group.consumer.", FeatureLevel::CONSUMER_PROTOCOL),
-    ];
-    let found = prefixes.iter().find(|(prefix, _)| name.starts_with(prefix));
-    found.map_or(FeatureLevel::FIRST, |(_, level)| *level)
-}
-
-impl Alteration {
-    fn since(&self) -> FeatureLevel {
-        taken_since(self.changes.iter().filter_map(|(name, change)| {
-            let (ConfigChange::Set(value)
-            | ConfigChange::Append(value)
-            | ConfigChange::Subtract(value)) = change
-            else {
-                return None;
-            };
-            Some((name, value))
-        }))
-    }
-}
-
-impl Command {
-    /// The lowest level at which every broker understands the command, and what is in it.
-    pub fn since(&self) -> FeatureLevel {
-        match self {
-            Command::Mirror(super::command::MirrorCommand::UpdateLosses { .. }) => FeatureLevel::MIRROR_LOSSES,
-            Command::Mirror(_) => FeatureLevel::MIRRORING,
-            Command::Remote(command) => command.since(),
-            Command::Recover(forced) if forced.recovery.manifest.is_some() => FeatureLevel::TIERED_STORAGE,
-            Command::SetManualTargets { .. } | Command::RepairTargets { .. } => FeatureLevel::REPLICA_PLACEMENT,
-            Command::AddPartitions(added) if added.is_manual => FeatureLevel::REPLICA_PLACEMENT,
-            Command::CreateTopic(topic) if !topic.manually_placed.is_empty() => {
-                taken_since(topic.overrides.iter()).max(FeatureLevel::REPLICA_PLACEMENT)
-            }
-            Command::Found { .. }
-            | Command::RegisterBroker(_)
-            | Command::DeleteTopic { epoch: ..=0, .. }
-            | Command::AddPartitions(_)
-            | Command::Reaped { .. }
-            | Command::AllocateProducerIds { .. }
-            | Command::SetTargets { .. }
-            | Command::MovesOver { .. }
-            | Command::Recover(_)
-            // A build that does not know it takes no part in a cluster whose metadata was recovered: it does not speak
-            // the protocol that is needed there (`BrokerIdentity::set_lineage`), nor read the membership file.
-            | Command::MetadataRecovered { .. }
-            | Command::SetDuty { .. }
-            | Command::RemoveBroker { .. } => FeatureLevel::FIRST,
-            Command::RaiseFeatureLevel { .. } | Command::AlterGroup(_) => FeatureLevel::new(2),
-            Command::AlterQuotas { changes } if !changes.iter().all(|c| c.is_byte_rate()) => {
-                FeatureLevel::ALL_QUOTAS
-            }
-            Command::AlterAcls { add, .. } if add.iter().any(|acl| acl.has_host_range()) => {
-                FeatureLevel::CIDR_HOSTS
-            }
-            Command::DeleteTopic { .. }
-            | Command::AlterAcls { .. }
-            | Command::AlterUsers { .. }
-            | Command::AlterQuotas { .. }
-            | Command::TrustBroker { .. } => FeatureLevel::ACCESS,
-            Command::RegisterWitness(_) | Command::SetReplicationFactor { .. } => {
-                FeatureLevel::TWO_REPLICAS
-            }
-            Command::FailOver(_) | Command::EndFailovers { .. } => FeatureLevel::TWO_REPLICAS,
-            Command::CreateFirstUsers { .. } => FeatureLevel::FIRST_USERS,
-            Command::AlterAccessKeys(_) => FeatureLevel::OBJECTS,
-            Command::ResourcesApplied {} => FeatureLevel::DECLARED_RESOURCES,
-            Command::CreateTopic(topic) => taken_since(topic.overrides.iter()),
-            Command::AlterConfig { alteration, .. } => alteration.since(),
-            Command::AlterBrokers(wanted) => {
-                let names = wanted.alteration.changes.keys();
-                let levels = names.map(|name| broker_setting_since(name));
-                levels.fold(wanted.alteration.since(), FeatureLevel::max)
-            }
-        }
-    }
 }
 
 /// What connected brokers say of themselves: for each disk its start, and what its build

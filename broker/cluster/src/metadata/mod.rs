@@ -8,6 +8,7 @@ pub(super) mod add_partitions;
 mod apply;
 pub(super) mod certificates;
 pub(super) mod command;
+mod command_level;
 pub(super) mod configs;
 pub(super) mod duty;
 pub(super) mod failovers;

@@ -3,7 +3,6 @@
 //! A restored partition begins as if it had been recovered by force: one replica gets the log, and the group grows from it.
 
 use super::command::{Answer, Recovery, Refusal, RemoteCommand, TopicId, TopicRecord};
-use super::level::FeatureLevel;
 use super::recoveries::{PRODUCER_IDS_APART, TERMS_APART};
 use super::remote_state::{ClusterBackup, RemoteLoss, ReplacedResources, TopicRestore};
 use super::state::ClusterState;
@@ -16,46 +15,6 @@ const OWNERS_MAX: usize = 256;
 
 /// Part of the format. Beyond so many lost ranges in a partition, the nearest two are reported as one.
 const LOST_RANGES_MAX: usize = 32;
-
-impl RemoteCommand {
-    pub(super) fn since(&self) -> FeatureLevel {
-        let is_extended = match self {
-            Self::Restore {
-                cluster: Some(cluster),
-                ..
-            } if !cluster.left_behind.is_empty() => return FeatureLevel::TOPICS_LEFT_BEHIND,
-            Self::Restore { topics, .. }
-                if topics
-                    .iter()
-                    .any(|(_, restore)| restore.recovers_left_behind) =>
-            {
-                return FeatureLevel::TOPICS_LEFT_BEHIND;
-            }
-            Self::ForgetLeftBehind(_) => return FeatureLevel::TOPICS_LEFT_BEHIND,
-            Self::Restore {
-                topics,
-                cluster,
-                losses,
-            } => {
-                !losses.is_empty()
-                    || topics.iter().any(|(_, restore)| restore.skips_damaged)
-                    || cluster
-                        .as_ref()
-                        .is_some_and(|cluster| cluster.replaces.is_some())
-            }
-            Self::SkipDamaged(_) | Self::RecordLosses(_) | Self::ForgetLosses(_) => true,
-            Self::PinBucket(_)
-            | Self::AddOwner(_)
-            | Self::Purged(_)
-            | Self::Copied { .. }
-            | Self::EndRestores => false,
-        };
-        match is_extended {
-            true => FeatureLevel::BACKUP_LOSSES,
-            false => FeatureLevel::TIERED_STORAGE,
-        }
-    }
-}
 
 pub(super) fn apply_remote(state: &mut ClusterState, command: RemoteCommand) -> Answer {
     match command {
