@@ -84,6 +84,7 @@ pub use metadata::command::{
 pub use metadata::configs::{AlterTopicError, GROUPS_MAX};
 pub use metadata::failovers::Failover;
 pub use metadata::features::Told;
+pub use metadata::inventory::{Coverage, StoredKind};
 pub use metadata::level::{AboveLevel, BUILD, FeatureLevel};
 pub use metadata::machine::{METADATA_LOG, METADATA_TOPIC, Metadata, Outgrown, View};
 pub use metadata::mirror_state::{

@@ -45,6 +45,11 @@ fn mistakes_are_refused_with_their_cause() {
     run(&source, "mirror create old")
         .code(1)
         .says("mirror.config_dir");
+    let checked = run(&target, "mirror check old -o json");
+    assert!(
+        checked.code(0).out.contains("settings of groups"),
+        "{checked:?}"
+    );
     run(&target, "topic create orders").code(0);
     for (line, code, message) in [
         ("mirror check old", 1, "blockers"),

@@ -14,6 +14,7 @@ pub(super) mod duty;
 pub(super) mod failovers;
 pub(super) mod features;
 pub(super) mod headroom;
+pub(super) mod inventory;
 pub(super) mod level;
 pub(super) mod machine;
 mod manual_placement;

@@ -235,63 +235,6 @@ fn restore_topic(
 }
 
 impl ClusterBackup {
-    /// What a cluster has, and a restore of it does not bring. A new field of the state must be classified here.
-    pub fn omissions(source: &ClusterState) -> Vec<String> {
-        let ClusterState {
-            // Restored.
-            groups: _,
-            acls: _,
-            users: _,
-            quotas: _,
-            next_producer_id: _,
-            resources_applied: _,
-            // Restored in part, or not at all.
-            topics,
-            settings,
-            access_keys,
-            mirrors,
-            // The restore reports its losses separately.
-            remote: _,
-            // These describe the source's own brokers and logs.
-            cluster: _,
-            brokers: _,
-            duties: _,
-            witnesses: _,
-            certificates: _,
-            removed: _,
-            failovers: _,
-            features: _,
-            names: _,
-            tombstones: _,
-            last_node_id: _,
-            epochs_used: _,
-            producer_id_floor: _,
-            generation: _,
-            applied: _,
-        } = source;
-        let mut omitted = Vec::new();
-        for topic in topics.values().filter(|topic| topic.internal) {
-            omitted.push(match topic.name.as_str() {
-                // Groups are restored, open transactions are aborted, and the index stands for the objects.
-                "__consumer_offsets"
-                | "__share_group_state"
-                | "__transaction_state"
-                | "__object_data" => continue,
-                "__tree" => "the ZooKeeper tree".to_owned(),
-                "__object_index" => "S3 objects".to_owned(),
-                other => format!("the internal topic {other}"),
-            });
-        }
-        for (is_empty, what) in [
-            (settings.each.is_empty(), "settings of single brokers"),
-            (access_keys.is_empty(), "S3 access keys"),
-            (mirrors.by_name.is_empty(), "mirror links"),
-        ] {
-            omitted.extend((!is_empty).then(|| what.to_owned()));
-        }
-        omitted
-    }
-
     /// Omits the settings of single brokers, whose IDs mean nothing in another cluster.
     pub fn of(source: &ClusterState) -> Self {
         let quotas = source.quotas.iter().flat_map(|(entity, limits)| {

@@ -10,7 +10,7 @@ use crate::sync::{TopicSync, finding, is_share_group};
 use logd_base::config::topic::TopicConfig;
 use logd_client_core::error::AdminError;
 use logd_client_core::{Admin, ErrorCode, OffsetAt, raw};
-use logd_cluster::LinkOptions;
+use logd_cluster::{Coverage, LinkOptions, StoredKind};
 use logd_proto::record_batch::batches;
 use logd_proto::rpc::internal::mirror::{CheckResponse, Finding};
 use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
@@ -70,6 +70,7 @@ pub async fn check(
             .extend(why.map(|why| finding(false, format!("group {}", group.listing.id), why)));
     }
     Box::pin(check_security(&source, &mut response.findings)).await;
+    response.findings.push(unexamined_kinds());
     // The link may exist already. Name conflicts were examined above, with the new patterns.
     for obstacle in status.links.iter().flat_map(link_obstacles) {
         if obstacle.kind != ObstacleKind::Blocked
@@ -83,6 +84,27 @@ pub async fn check(
         }
     }
     Ok(response)
+}
+
+/// Names what a link leaves behind, and this check does not look for on the source.
+fn unexamined_kinds() -> Finding {
+    use StoredKind::{Acls, OtherInternalTopics, Quotas, ShareGroups, Users};
+    let names: Vec<_> = StoredKind::ALL
+        .into_iter()
+        .filter(|kind| kind.in_mirror() == Coverage::LeftBehind)
+        .filter(|kind| {
+            !matches!(
+                kind,
+                ShareGroups | Acls | Users | Quotas | OtherInternalTopics
+            )
+        })
+        .map(StoredKind::name)
+        .collect();
+    let why = format!(
+        "a link does not copy these, if the source has any: {}",
+        names.join(", ")
+    );
+    finding(false, "other state", why)
 }
 
 /// Returns how many new replicas each topic would get.

@@ -10,8 +10,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use logd_base::config::start::Acls;
 use logd_base::config::topic::{Overlay, Source, TopicConfig, TopicDefaults};
 use logd_cluster::{
-    ClusterBackup, ClusterState, Command, CreateTopicError, FeatureLevel, LossCause, RemoteCommand,
-    RemoteLoss, ReplacedResources, TopicDefinition, TopicId, TopicRecord, TopicRestore,
+    ClusterBackup, ClusterState, Command, Coverage, CreateTopicError, FeatureLevel, LossCause,
+    RemoteCommand, RemoteLoss, ReplacedResources, StoredKind, TopicDefinition, TopicId,
+    TopicRecord, TopicRestore,
 };
 use logd_proto::rpc::internal::backup as api;
 use logd_proto::topic_names::is_internal_topic;
@@ -261,7 +262,11 @@ impl Planner<'_> {
         &mut self,
         source: &SourceCluster,
     ) -> Result<BTreeMap<TopicId, String>, Status> {
-        let omitted = ClusterBackup::omissions(&source.state);
+        let omitted: Vec<_> = StoredKind::found_in(&source.state)
+            .into_iter()
+            .filter(|kind| kind.in_backup() == Coverage::LeftBehind)
+            .map(StoredKind::name)
+            .collect();
         if !omitted.is_empty() {
             self.warn(format!(
                 "these parts of the source are not restored: {}",
