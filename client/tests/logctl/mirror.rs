@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use logd_client::Client;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -176,6 +177,52 @@ fn a_share_groups_backlog_is_a_loss_unless_it_is_drained_or_read_again() {
     run(&target, from_start).code(0);
     run(&target, "mirror promote old --quiet-period 100ms").code(0);
     run(&target, "consume orders --share-group workers -n 4").out("a\nb\nc\nd\n");
+}
+
+#[test]
+fn a_share_group_that_has_started_past_its_backlog_is_a_loss_despite_earliest() {
+    let (_folder, source, target) = brokers();
+    let from_start = "group config workers -c share.auto.offset.reset=earliest";
+    run(&source, from_start).code(0);
+    run(&source, "consume orders --share-group workers -n 3").code(0);
+    source.run_with(&["produce", "orders"], "d\n").code(0);
+    run(&target, "mirror create old").code(0);
+    wait_for_end(&target, 4);
+    let mut worker = target.spawn(&["consume", "orders", "--share-group", "workers", "-n", "1"]);
+    // It starts at the end of the log, so it gets only a record that is written later.
+    until("the group has started here", || {
+        source.run_with(&["produce", "orders"], "e\n").code(0);
+        worker.try_wait().expect("its status").is_some()
+    });
+    run(&target, from_start).code(0);
+    until("the backlog is reported", || {
+        let verified = run(&target, "mirror verify old");
+        verified.code == Some(1) && verified.err.contains("may have skipped its backlog")
+    });
+}
+
+#[test]
+fn a_busy_share_group_delays_only_the_promotion() {
+    let (_folder, source, target) = brokers();
+    let from_start = "group config workers -c share.auto.offset.reset=earliest";
+    run(&source, from_start).code(0);
+    // The member never acknowledges its first record.
+    let worker = source.runtime.block_on(async {
+        let client = Client::builder([&*source.addr]).build();
+        let builder = client.share_consumer("workers").subscribe(["orders"]);
+        let mut worker = builder.max_records(1).build().expect("a member");
+        let record = worker.next().await.expect("a record");
+        (worker, record)
+    });
+    run(&target, "mirror create old").code(0);
+    wait_for_end(&target, 3);
+    run(&target, "mirror verify old").code(0).says("must drain");
+    run(&target, "mirror promote old --prepare").code(0);
+    until("the promotion waits for the backlog", || {
+        let promoted = run(&target, "mirror promote old --quiet-period 100ms --wait 3s");
+        promoted.code(5).err.contains("would skip its backlog")
+    });
+    source.runtime.block_on(async { drop(worker) });
 }
 
 #[test]

@@ -6,7 +6,8 @@ use crate::filter::LinkFilter;
 use crate::source::{Source, SourceTopics};
 use crate::status::link_status;
 use crate::sync::{
-    OffsetSync, TopicSync, absence, finding, missing_prefixes, source_ends, stranded_records,
+    OffsetSync, RoundPurpose, TopicSync, absence, finding, missing_prefixes, source_ends,
+    stranded_records,
 };
 use futures_util::future::join_all;
 use logd_cluster::MirrorState;
@@ -113,7 +114,8 @@ impl StatusRefresh<'_> {
             }
             let is_settled = open.is_empty() && !link_obstacles(&judged).iter().any(is_pending);
             if is_settled || is_hopeless || Instant::now() >= deadline {
-                Box::pin(self.sync(&source, &found, &mut status)).await?;
+                Box::pin(self.sync(&source, &found, &mut status, RoundPurpose::Verification))
+                    .await?;
                 for (topic, judged) in status.topics.iter_mut().zip(judged.topics) {
                     topic.partitions = judged.partitions;
                 }
@@ -136,7 +138,7 @@ impl StatusRefresh<'_> {
     /// For a promotion: the leaders' status against what the source has when the call ends.
     pub async fn finish(&self, mut status: LinkStatus) -> Result<LinkStatus> {
         let (source, found) = self.connect().await?;
-        Box::pin(self.sync(&source, &found, &mut status)).await?;
+        Box::pin(self.sync(&source, &found, &mut status, RoundPurpose::Promotion)).await?;
         let before = status.topics.clone();
         set_source_ends(
             &mut status.topics,
@@ -179,6 +181,7 @@ impl StatusRefresh<'_> {
         source: &Source,
         found: &SourceTopics,
         status: &mut LinkStatus,
+        purpose: RoundPurpose,
     ) -> Result<()> {
         let (context, view) = (self.context, self.context.cluster.view());
         let link = find_link(&view, self.link)?;
@@ -238,7 +241,7 @@ impl StatusRefresh<'_> {
             }
         }
         let offsets = OffsetSync::default()
-            .round(context, self.link, source, &status.topics, false)
+            .round(context, self.link, source, &status.topics, purpose)
             .await?;
         status.findings.extend(offsets.findings);
         status.groups = offsets.groups;

@@ -8,7 +8,29 @@ use std::collections::BTreeMap;
 
 pub const BEFORE_MIRROR: &str = "is before the mirror's start, so it would skip records that the source has: let it catch up there, or recreate the link with an earlier --from";
 
-pub const SHARE_BACKLOG: &str = "is not copied, because it is a share group, and it would skip its backlog: drain it on the source, or set share.auto.offset.reset=earliest with `logctl group config` before it starts here";
+pub const SHARE_DRAINING: &str =
+    "has a backlog, which the share group must drain on the source before the promotion";
+
+/// Why a share group would not get its backlog here.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ShareBacklog {
+    NotStarted,
+    /// Nothing shows whether the group has read those records here, or has skipped them.
+    Passed,
+}
+
+impl ShareBacklog {
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::NotStarted => {
+                "is not copied, because it is a share group, and it would skip its backlog: drain it on the source, or set share.auto.offset.reset=earliest with `logctl group config` before it starts here"
+            }
+            Self::Passed => {
+                "is before the share group's start offset here, so it may have skipped its backlog: drain it on the source, reset it with `logctl group seek` or, if it has read those records here, take it out of --groups"
+            }
+        }
+    }
+}
 
 /// A group's offsets on the source, and the mirror topics by name.
 pub struct GroupBacklog<'a> {
@@ -39,13 +61,13 @@ impl<'a> GroupBacklog<'a> {
         Ok(skips.map(|(at, _)| at))
     }
 
-    /// A share group's start offset that has records after it, unless the group will start at or before it here.
+    /// A share group's start offset that has records after it, unless the group starts at or before it here.
     pub async fn of_share_group(
         &self,
         local: &Source,
         group: &str,
-    ) -> Result<Option<&'a CommittedOffset>> {
-        let mut unread = self.below(|partition| {
+    ) -> Result<Option<(&'a CommittedOffset, ShareBacklog)>> {
+        let unread = self.below(|partition| {
             partition
                 .end_offset
                 .filter(|end| *end > partition.start_offset)
@@ -55,18 +77,21 @@ impl<'a> GroupBacklog<'a> {
         }
         let admin = local.client.admin();
         let settings = Box::pin(admin.group_settings(group)).await?;
-        if settings.iter().any(|setting| {
+        let starts_at_earliest = settings.iter().any(|setting| {
             setting.name == "share.auto.offset.reset"
                 && setting.value.as_deref() == Some("earliest")
-        }) {
-            return Ok(None);
-        }
-        for here in Box::pin(admin.group_offsets(group)).await? {
-            unread.retain(|(at, _)| {
-                (at.partition, &at.topic) != (here.partition, &here.topic)
-                    || here.offset > at.offset
-            });
-        }
-        Ok(unread.first().map(|(at, _)| *at))
+        });
+        let started = Box::pin(admin.group_offsets(group)).await?;
+        let skipped = unread.into_iter().filter_map(|(at, _)| {
+            let here = started
+                .iter()
+                .find(|here| (here.partition, &here.topic) == (at.partition, &at.topic));
+            match here {
+                // The setting applies only to a partition in which the group has not started.
+                Some(here) => (here.offset > at.offset).then_some((at, ShareBacklog::Passed)),
+                None => (!starts_at_earliest).then_some((at, ShareBacklog::NotStarted)),
+            }
+        });
+        Ok(skipped.max_by_key(|(_, backlog)| *backlog))
     }
 }

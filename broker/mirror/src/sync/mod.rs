@@ -8,7 +8,7 @@ mod settings;
 mod topics;
 
 pub use bounds::{missing_prefixes, source_ends, stranded_records};
-pub use offsets::{OffsetSync, is_share_group, local_positions};
+pub use offsets::{OffsetSync, RoundPurpose, is_share_group, local_positions};
 pub use topics::{TopicSync, absence, finding};
 
 use crate::context::MirrorContext;
@@ -90,7 +90,13 @@ async fn sync_offsets(context: &MirrorContext, link: &Link) {
                 .collect();
             let source = context.reconnect(link, kept.take()).await?;
             let report = sync
-                .round(context, &link.name, &source, &status.topics, true)
+                .round(
+                    context,
+                    &link.name,
+                    &source,
+                    &status.topics,
+                    RoundPurpose::Background,
+                )
                 .await?;
             kept = report
                 .groups

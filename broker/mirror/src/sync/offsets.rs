@@ -1,8 +1,9 @@
 //! Copies the committed offsets of consumer groups. The coordinator refuses them for a group that has members here.
 
-use super::backlogs::{BEFORE_MIRROR, GroupBacklog, SHARE_BACKLOG};
+use super::backlogs::{BEFORE_MIRROR, GroupBacklog, SHARE_DRAINING};
 use super::bounds::source_of;
 use super::ownership::{OffsetAction, OffsetFacts, OffsetOwner};
+use super::topics::finding;
 use crate::context::{MirrorContext, find_link};
 use crate::error::{MirrorError, Result};
 use crate::filter::LinkFilter;
@@ -131,9 +132,19 @@ struct GroupReport {
     findings: Vec<Finding>,
 }
 
+fn describe_offset(at: &CommittedOffset, why: &str) -> String {
+    format!("its offset in {}-{} {why}", at.topic, at.partition)
+}
+
 impl GroupReport {
     fn add(&mut self, kind: ObstacleKind, at: &CommittedOffset, why: &str) {
         self.add_with_cause(kind, FindingCause::Other, at, why);
+    }
+
+    fn add_note(&mut self, at: &CommittedOffset, why: &str) {
+        let subject = format!("group {}", self.status.name);
+        self.findings
+            .push(finding(false, subject, describe_offset(at, why)));
     }
 
     /// Keeps one example of each kind. A conflict blocks only its own topic, so each topic keeps one.
@@ -144,7 +155,7 @@ impl GroupReport {
         at: &CommittedOffset,
         why: &str,
     ) {
-        let message = format!("its offset in {}-{} {why}", at.topic, at.partition);
+        let message = describe_offset(at, why);
         let new = kind
             .typed_finding(format!("group {}", self.status.name), message)
             .with_cause(cause, &at.topic, Some(at.partition));
@@ -158,19 +169,28 @@ impl GroupReport {
     }
 }
 
+/// What a round of copying offsets is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RoundPurpose {
+    /// The controller's regular round. Offsets in topics that the link has yet to create count too.
+    Background,
+    /// A verification or a preparation, during which applications still run on the source.
+    Verification,
+    Promotion,
+}
+
 #[derive(Default)]
 pub struct OffsetSync(BTreeMap<String, GroupMemory>);
 
 impl OffsetSync {
-    /// Copies the offsets in `topics`, and reports the groups that have any. For the whole link, offsets in topics that it
-    /// has yet to create count too.
+    /// Copies the offsets in `topics`, and reports the groups that have any.
     pub async fn round(
         &mut self,
         context: &MirrorContext,
         link: &str,
         source: &Source,
         topics: &[TopicStatus],
-        is_whole_link: bool,
+        purpose: RoundPurpose,
     ) -> Result<OffsetReport> {
         let view = context.cluster.view();
         let link = find_link(&view, link)?;
@@ -184,7 +204,9 @@ impl OffsetSync {
         let (found, filter) = (source.topics(None).await?, LinkFilter::new(&link.options)?);
         let mut selected: BTreeSet<&str> = found.0.keys().map(String::as_str).collect_btree();
         selected.retain(|name| {
-            is_whole_link && filter.has_topic(name) && !link.deleted.contains(*name)
+            purpose == RoundPurpose::Background
+                && filter.has_topic(name)
+                && !link.deleted.contains(*name)
         });
         selected.extend(topics.iter().map(|topic| topic.name.as_str()));
         let followed = followed_topics(&view, &found, topics);
@@ -193,6 +215,7 @@ impl OffsetSync {
             source,
             selected,
             followed,
+            purpose,
             omits_old_records: link.options.from_timestamp.is_some(),
             source_groups: list_groups(source).await?,
             local_groups: list_groups(&context.local).await?,
@@ -271,6 +294,7 @@ struct GroupCopier<'a> {
     /// The topics whose offsets a group needs, and those of them whose offsets can be copied now.
     selected: BTreeSet<&'a str>,
     followed: BTreeMap<&'a str, &'a TopicStatus>,
+    purpose: RoundPurpose,
     omits_old_records: bool,
     source_groups: Groups,
     local_groups: Groups,
@@ -337,8 +361,17 @@ impl GroupCopier<'_> {
             report.add(ObstacleKind::Loss, at, BEFORE_MIRROR);
         }
         if self.source_groups.get(name).is_some_and(is_share_group) {
-            if let Some(at) = backlog.of_share_group(&self.context.local, name).await? {
-                report.add(ObstacleKind::Loss, at, SHARE_BACKLOG);
+            if let Some((at, backlog)) = backlog.of_share_group(&self.context.local, name).await? {
+                // A group that is at work on the source always has some backlog. Only a promotion makes that final.
+                match (self.purpose, report.status.is_active_on_source) {
+                    (RoundPurpose::Background, true) => {
+                        report.add(ObstacleKind::Waiting, at, SHARE_DRAINING)
+                    }
+                    (RoundPurpose::Verification, true) => report.add_note(at, SHARE_DRAINING),
+                    (RoundPurpose::Promotion, _) | (_, false) => {
+                        report.add(ObstacleKind::Loss, at, backlog.remedy())
+                    }
+                }
             }
             return Ok(());
         }
