@@ -135,7 +135,7 @@ async fn verify(
     found: &mut api::VerifyResponse,
     damaged_offsets: &mut Vec<i64>,
 ) -> Result<()> {
-    let _turn = context.bulk_reads.acquire().await;
+    let _turn = context.verifications.acquire().await;
     context.directory.check_probe(context.probe()?).await?;
     let remote = RemotePartition::new(&context.directory, key);
     let catalog = remote.newest_catalog().await?;

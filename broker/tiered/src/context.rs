@@ -81,8 +81,10 @@ pub struct TieredContext {
     pub reader: Arc<RemoteReader>,
     pub fetch_throttle: Throttle,
     pub limits: UploadLimits,
-    /// For restores and verifications, each of which holds a whole object in memory.
-    pub bulk_reads: Semaphore,
+    /// Each restore and each verification holds a whole object in memory. A restore keeps its permit while it waits for an
+    /// object, so verifications have their own.
+    pub restores: Semaphore,
+    pub verifications: Semaphore,
     pub cluster: Arc<Cluster>,
     pub registry: Arc<Registry>,
     pub disk: Disk,

@@ -15,7 +15,8 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-const CONCURRENT_BULK_READS: usize = 4;
+const CONCURRENT_RESTORES: usize = 4;
+const CONCURRENT_VERIFICATIONS: usize = 2;
 
 type FindLocalObjects = fn(&[Box<dyn OptionalService>]) -> Option<LocalObjectLookup>;
 
@@ -85,7 +86,8 @@ impl OptionalService for TieredService {
                 reader,
                 fetch_throttle,
                 limits: UploadLimits::default(),
-                bulk_reads: Semaphore::new(CONCURRENT_BULK_READS),
+                restores: Semaphore::new(CONCURRENT_RESTORES),
+                verifications: Semaphore::new(CONCURRENT_VERIFICATIONS),
                 cluster: broker.cluster.clone(),
                 registry: broker.registry.clone(),
                 disk: broker.disk.clone(),

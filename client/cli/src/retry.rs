@@ -21,6 +21,7 @@ pub struct StepRetry {
     out: Out,
     timeout: Duration,
     codes: &'static [Code],
+    repeats_unanswered: bool,
 }
 
 impl StepRetry {
@@ -34,6 +35,15 @@ impl StepRetry {
             out: context.out,
             timeout,
             codes,
+            repeats_unanswered: true,
+        }
+    }
+
+    /// For a step that changes something: without a response, it may have been applied.
+    pub fn only_after_response(self) -> Self {
+        Self {
+            repeats_unanswered: false,
+            ..self
         }
     }
 
@@ -44,7 +54,11 @@ impl StepRetry {
         let (mut failing_since, mut backoff) = (None, BACKOFF_MIN);
         loop {
             let refused = match step().await {
-                Err(refused) if refused.code.is_none_or(|code| self.codes.contains(&code)) => {
+                Err(refused)
+                    if refused
+                        .code
+                        .map_or(self.repeats_unanswered, |code| self.codes.contains(&code)) =>
+                {
                     refused
                 }
                 result => return result,

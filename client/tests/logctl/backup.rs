@@ -502,3 +502,29 @@ fn verify_and_restore_continue_after_a_bucket_error_and_a_deleted_topic() {
     });
     run(&broker, "consume copy -e").out("a\nb\nc\nd\n");
 }
+
+#[test]
+fn a_restore_is_planned_again_after_a_bucket_error() {
+    let (folder, broker) = backed_up_broker();
+    let catalog = objects(folder.path(), "catalog").pop().expect("a catalog");
+    // A directory with a cycle cannot be listed.
+    let cycle = catalog.with_file_name("cycle");
+    std::os::unix::fs::symlink(".", &cycle).expect("a link");
+    let mut restore = broker.spawn(&[
+        "topic",
+        "restore",
+        "orders",
+        "--as",
+        "copy",
+        "--timeout",
+        "3m",
+    ]);
+    let mut notes = BufReader::new(restore.stderr.take().expect("its stderr"))
+        .lines()
+        .map_while(Result::ok);
+    assert!(notes.any(|note| note.contains("retrying")));
+    fs::remove_file(&cycle).expect("it is removed");
+    let notes: String = notes.collect();
+    assert!(restore.wait().expect("it ends").success(), "{notes}");
+    run(&broker, "consume copy -e").out("a\nb\nc\n");
+}

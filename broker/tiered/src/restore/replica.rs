@@ -21,7 +21,7 @@ pub async fn restore_partition(
     task: &TaskState,
     attempts: &mut Attempts,
 ) -> Result<()> {
-    let turn = context.bulk_reads.acquire().await;
+    let turn = context.restores.acquire().await;
     let (view, id, index) = (
         context.cluster.view(),
         Uuid::from_bytes(key.topic),
@@ -90,7 +90,10 @@ pub async fn restore_partition(
                 .await?
         };
         // Before the installation, after which no attempt would find the losses again.
-        losses::record(context, key, LossCause::NotRestored, &attempts.markers.lost).await?;
+        let lost = &attempts.markers.lost;
+        transfer
+            .retry(|| losses::record(context, key, LossCause::NotRestored, lost))
+            .await?;
         let disk = context.cluster.disk();
         let install = async move {
             restored

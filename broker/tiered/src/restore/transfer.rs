@@ -90,7 +90,7 @@ impl<'a> Transfer<'a> {
     }
 
     /// Repeats one step while the bucket fails, so that the steps before it are kept. The status shows the error meanwhile.
-    async fn retry<T, F: Future<Output = Result<T>>>(&self, step: impl Fn() -> F) -> Result<T> {
+    pub async fn retry<T, F: Future<Output = Result<T>>>(&self, step: impl Fn() -> F) -> Result<T> {
         let mut result = Box::pin(step()).await;
         let (deadline, mut backoff) = (Instant::now() + STALL_TIMEOUT, BACKOFF_MIN);
         while let Err(error) = &result
@@ -196,7 +196,7 @@ impl<'a> Transfer<'a> {
             if copy.is_none() && !blocks.is_empty() {
                 let (repaired, mut entry) =
                     ObjectBuilder::from_blocks(RESTORED_VERSION, blocks, object.uploaded_ms);
-                target.put(DATA, repaired).await?;
+                self.retry(|| target.put(DATA, repaired.clone())).await?;
                 entry.records.end = entry.records.end.min(object.records.end);
                 catalog.objects.push(entry);
             }
@@ -210,7 +210,7 @@ impl<'a> Transfer<'a> {
                 vec![markers],
                 catalog.manifest.uploaded_ms,
             );
-            target.put(DATA, object).await?;
+            self.retry(|| target.put(DATA, object.clone())).await?;
             catalog.objects.push(entry);
             offsets.end = entry.records.end;
         }

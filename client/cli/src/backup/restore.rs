@@ -15,6 +15,7 @@ use tonic::Code;
 use super::{BUCKET_TIMEOUT, COPY_TIMEOUT, fetch_status, retry_unavailable, total, upload_time};
 use crate::interrupt::Interruptible;
 use crate::operator::{Operator, Refused, Rpc};
+use crate::retry::StepRetry;
 use crate::watch::{Step, until_over};
 
 #[derive(Debug, Args)]
@@ -148,25 +149,34 @@ async fn run(
         dry_run,
     };
     let timeout = Some(context.timeout_or(BUCKET_TIMEOUT));
+    let (at_ms, accept_data_loss) = (options.at, options.accept_data_loss);
+    // The broker only reads the bucket until its one metadata command, which it refuses if the topics exist.
+    let retry = StepRetry::new(context, &[Code::Unavailable], true).only_after_response();
     let start = async {
-        let response = operator.ask_backup("restore", timeout, |mut client| async move {
-            match (options.at, options.accept_data_loss) {
-                // Older brokers have only this call.
-                (None, false) => client.restore(request).await,
-                (at_ms, accept_data_loss) => {
-                    client
-                        .restore_with_options(api::RestoreWithOptionsRequest {
-                            restore: Some(request),
-                            at_ms,
-                            accept_data_loss,
-                        })
-                        .await
-                }
-            }
+        let mut attempts = 0;
+        let response = retry.run(async || {
+            attempts += 1;
+            let request = request.clone();
+            operator
+                .ask_backup("restore", timeout, |mut client| async move {
+                    match (at_ms, accept_data_loss) {
+                        // Older brokers have only this call.
+                        (None, false) => client.restore(request).await,
+                        _ => {
+                            client
+                                .restore_with_options(api::RestoreWithOptionsRequest {
+                                    restore: Some(request),
+                                    at_ms,
+                                    accept_data_loss,
+                                })
+                                .await
+                        }
+                    }
+                })
+                .await
         });
-        response
-            .await
-            .map_err(|refused| explain(refused, is_cluster))
+        let response = response.await;
+        response.map_err(|refused| explain(refused, is_cluster, attempts > 1))
     };
     let response = Interruptible::new()
         .run("restore", "logctl backup status", start)
@@ -198,10 +208,13 @@ async fn run(
     Ok(Exit::Done)
 }
 
-fn explain(refused: Refused, is_cluster: bool) -> Failure {
+fn explain(refused: Refused, is_cluster: bool, was_repeated: bool) -> Failure {
     let hint = match refused.code {
         Some(Code::NotFound) => {
             "--from takes the url that `logctl backup status` shows on the source cluster"
+        }
+        Some(Code::AlreadyExists) if was_repeated => {
+            "an earlier attempt may have started the restore; `logctl backup status` shows it"
         }
         Some(Code::AlreadyExists) if is_cluster => {
             "`logctl topic restore` adds single topics to a cluster that is in use"
