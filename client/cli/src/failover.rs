@@ -4,6 +4,7 @@ use logctl_common::args::PartitionName;
 use logctl_common::output::{Out, escaped};
 use logd_proto::rpc::internal::admin as api;
 use serde::Serialize;
+use tonic::Code;
 
 use crate::operator::Operator;
 
@@ -36,11 +37,23 @@ impl FailoverReplica {
 pub struct FailoverList {
     pub replicas: Vec<FailoverReplica>,
     unreported_brokers: Vec<api::UnreportedBroker>,
+    /// The queried broker gave no list.
+    is_unknown: bool,
 }
 
 impl FailoverList {
+    pub fn unknown() -> Self {
+        Self {
+            is_unknown: true,
+            ..Self::default()
+        }
+    }
+
     /// The replicas, after a warning for each broker whose own are missing.
     pub fn warn_if_partial(self, out: Out) -> Vec<FailoverReplica> {
+        if self.is_unknown {
+            out.warn("the failover state is unknown, because the broker did not respond");
+        }
         for broker in self.unreported_brokers {
             out.warn(&escaped(&format!(
                 "the failover state is unknown on {broker}"
@@ -50,7 +63,7 @@ impl FailoverList {
     }
 }
 
-/// The replicas of one topic, or of all. Empty if the broker is older or does not answer.
+/// The replicas of one topic, or of all. A build without this call does not fail over.
 pub async fn list(operator: &mut Operator, topic: Option<&str>) -> FailoverList {
     let topic = topic.unwrap_or_default().to_owned();
     let response = operator.ask("failovers", |mut client| async move {
@@ -58,7 +71,9 @@ pub async fn list(operator: &mut Operator, topic: Option<&str>) -> FailoverList 
         let request = api::ListFailoversRequest { topic, local };
         client.list_failovers(request).await
     });
-    let response = response.await.unwrap_or_default();
+    let response = response.await;
+    let is_unknown = matches!(&response, Err(refused) if refused.code != Some(Code::Unimplemented));
+    let response = response.unwrap_or_default();
     let replicas = response.replicas.into_iter();
     let shown = replicas.map(|replica| FailoverReplica {
         topic: replica.topic,
@@ -69,5 +84,6 @@ pub async fn list(operator: &mut Operator, topic: Option<&str>) -> FailoverList 
     FailoverList {
         replicas: shown.collect(),
         unreported_brokers: response.unreported_brokers,
+        is_unknown,
     }
 }

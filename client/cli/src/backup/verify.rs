@@ -121,12 +121,9 @@ async fn verify_metadata(
             client.verify(api::VerifyRequest::default()).await
         });
     match response.await {
-        Err(refused) if refused.code == Some(Code::NotFound) => {
-            context
-                .out
-                .warn("this broker is too old to verify a backup without records");
-            Ok(Vec::new())
-        }
+        Err(refused) if refused.code == Some(Code::NotFound) => Ok(vec![
+            "no topic is uploaded, and this broker is too old to verify the metadata alone".into(),
+        ]),
         response => Ok(response?.damaged),
     }
 }

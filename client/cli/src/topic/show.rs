@@ -25,7 +25,7 @@ use crate::backup::{
     partition::{RemotePartition, table_by_partition},
 };
 use crate::discovery::has_admin_api;
-use crate::failover::{self, FailoverReplica};
+use crate::failover::{self, FailoverList, FailoverReplica};
 use crate::mirror::topic::TopicMirror;
 use crate::operator::{Operator, Rpc};
 
@@ -389,7 +389,9 @@ async fn failovers(context: &Context, info: &TopicInfo) -> Vec<FailoverReplica> 
     let mut operator = Operator::new(context, Rpc::default());
     let listed = failover::list(&mut operator, Some(&info.name));
     let listed = tokio::time::timeout(FAILOVERS_WAIT, listed).await;
-    listed.unwrap_or_default().warn_if_partial(context.out)
+    listed
+        .unwrap_or_else(|_| FailoverList::unknown())
+        .warn_if_partial(context.out)
 }
 
 /// Asks the admin API only if the topic is tiered or backed up.
