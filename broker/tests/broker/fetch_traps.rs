@@ -273,6 +273,39 @@ async fn trap_11_a_session_is_opened_goes_on_and_is_closed_by_a_real_broker() {
     assert_eq!(old.responses[0].partitions.len(), 1);
 }
 
+#[tokio::test]
+async fn a_session_of_idle_partitions_is_woken_by_a_commit_and_by_a_deletion() {
+    let (broker, mut socket) = with(Vec::new()).await;
+    let mut other = broker.connect().await;
+    let mut request = wanting(&[START, START], 1 << 20);
+    request.session_epoch = 0;
+    request.session_id = ask(&mut socket, &request, FETCH_VERSION).await.session_id;
+    let mut next = |wants: &[Want], max_wait_ms| {
+        request.session_epoch += 1;
+        request.topics = wanting(wants, 1 << 20).topics;
+        request.max_wait_ms = max_wait_ms;
+        request.clone()
+    };
+    let idle = ask(&mut socket, &next(&[], 0), FETCH_VERSION).await;
+    assert_eq!((idle.error_code, idle.responses.len()), (0, 0));
+
+    delayed_fetch::send(&broker, &mut socket, &next(&[], LONG_MS)).await;
+    fill(&mut other, vec![records(1, 10)]).await;
+    let woken = delayed_fetch::receive(&mut socket).await;
+    let [partition] = &woken.responses[0].partitions[..] else {
+        panic!("{woken:?}")
+    };
+    assert_eq!((partition.partition_index, base_offset(partition)), (0, 0));
+
+    let past = Want { offset: 1, ..START };
+    let idle = ask(&mut socket, &next(&[past], 0), FETCH_VERSION).await;
+    assert!(idle.responses.is_empty());
+    delayed_fetch::send(&broker, &mut socket, &next(&[], LONG_MS)).await;
+    delete(&mut other, TOPIC).await;
+    let woken = delayed_fetch::receive(&mut socket).await;
+    assert_ne!(woken.responses[0].partitions[0].error_code, 0);
+}
+
 async fn epoch_of(socket: &mut TcpStream) -> i32 {
     listed(socket, TOPIC, -1, 7).await.leader_epoch
 }

@@ -14,7 +14,7 @@ pub use cache::CacheLimits;
 pub use sessions::{SessionCounts, Sessions};
 
 use super::permission::Question;
-use super::{Context, Services, errors, throttle};
+use super::{Context, Services, TopicPartitions, errors, throttle};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_base::access::{Kind, Operation};
 use logd_base::config::live::ReplicaSelector;
@@ -23,14 +23,13 @@ use logd_proto::api::served::ApiKey;
 use logd_proto::fetch::{FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse};
 use logd_proto::{ErrorCode, Uuid};
 use logd_replication::partition::{
-    Partition, PendingDownload, ReadError, ReadFrom, ReadRequest, ServedBy,
+    Partition, PendingDownload, ReadError, ReadFrom, ReadRequest, ReadyQueue, ServedBy,
 };
-use session::{Found, Naming, Topic, Wanted, by_topic};
-use sessions::NO_SESSION;
+use session::{Found, Naming, ReadConditions, Topic, by_topic};
+use sessions::{Asked, NO_SESSION};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
-use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
 /// From here on topics are named by id (KIP-516).
@@ -92,6 +91,18 @@ impl<'a> Reader<'a> {
             downloads_max: downloads_max(settings.config.remote.cache_bytes),
         }
     }
+
+    fn conditions(&self) -> ReadConditions {
+        let (cluster, view) = (&self.services.cluster, self.services.cluster.view());
+        ReadConditions {
+            metadata: (view.generation, view.applied),
+            leases: cluster.peers.detector().lease_state(),
+            enforces_acls: !self.services.are_open(),
+            connection: self.context.connection,
+            committed_only: self.committed_only,
+            has_rack: self.rack.is_some(),
+        }
+    }
 }
 
 /// A number of bytes from a client; a negative one counts as 0.
@@ -103,8 +114,8 @@ fn count(bytes: i32) -> usize {
 #[derive(Default)]
 struct Pass {
     found: Vec<Found>,
-    /// One for each of `found`, subscribed before its read so that no commit is missed.
-    high_watermarks: Vec<Option<watch::Receiver<i64>>>,
+    /// One for each of `found`.
+    tokens: Vec<u64>,
     bytes: usize,
     /// What counts towards the client's minimum: `bytes`, and room that was too small for the next
     /// batch. Kafka fills that room with the beginning of the batch.
@@ -164,8 +175,14 @@ async fn in_session(
         Naming::Names
     };
     let sessions = &services.fetch_sessions;
-    let asked = sessions.begin(std::time::Instant::now(), naming, request)?;
-    let pass = read_or_wait(services, context, request, &asked.wanted, parked).await;
+    let reader = Reader::of(services, context, request);
+    let mut asked = sessions.begin(
+        std::time::Instant::now(),
+        naming,
+        request,
+        reader.conditions(),
+    )?;
+    let mut pass = read_or_wait(&reader, request, &mut asked, parked).await?;
     let wait = services.fetched(context, pass.bytes);
     if !wait.is_zero() {
         // The session stays as it was, so what was read comes again with the next answer.
@@ -173,6 +190,12 @@ async fn in_session(
             throttle_time_ms: throttle::told(wait),
             ..whole(ErrorCode::None, asked.session_id())
         });
+    }
+    if reader.rack.is_some() {
+        // Which replica should serve a rack depends on more than the local one reports.
+        pass.found
+            .iter_mut()
+            .for_each(|found| found.is_idle = false);
     }
     for served in &pass.served {
         served.traffic.fetched(served.bytes);
@@ -185,19 +208,17 @@ async fn in_session(
 }
 
 async fn read_or_wait(
-    services: &Services,
-    context: &Context,
+    reader: &Reader<'_>,
     request: &FetchRequest,
-    wanted: &[Wanted],
+    asked: &mut Asked,
     parked: &mut Duration,
-) -> Pass {
+) -> Result<Pass, ErrorCode> {
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
-    let begun = Instant::now();
-    let reader = Reader::of(services, context, request);
+    let (begun, services) = (Instant::now(), reader.services);
     // An answer never holds more than `max_bytes`, so nobody waits for more.
     let enough = count(request.min_bytes).min(reader.max_bytes);
-    let mut pass = read_all(&reader, wanted, Pass::default()).await;
-    while !pass.urgent && !wanted.is_empty() {
+    let mut pass = read_all(reader, asked, Pass::default(), &BTreeSet::new()).await;
+    while !pass.urgent && !asked.has_no_partitions() {
         let awaits_bucket = pass.bytes == 0 && !pass.downloads.is_empty();
         let deadline = match awaits_bucket {
             true => begun + wait.max(services.settings.snapshot().config.remote.fetch_max_wait),
@@ -209,7 +230,7 @@ async fn read_or_wait(
             break;
         }
         let changed = tokio::select! {
-            changed = pass.any_change(deadline) => changed,
+            changed = pass.any_change(&asked.ready, deadline) => changed,
             () = services.stop() => false,
         };
         metrics::fetch_waited(since.elapsed());
@@ -217,9 +238,10 @@ async fn read_or_wait(
         if !changed {
             break;
         }
-        pass = read_all(&reader, wanted, pass).await;
+        let changed = asked.take_changed()?;
+        pass = read_all(reader, asked, pass, &changed).await;
     }
-    pass
+    Ok(pass)
 }
 
 fn respond(
@@ -235,7 +257,10 @@ fn respond(
             ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
         )
     };
-    for Found { topic, partition } in found.iter_mut().filter(elsewhere) {
+    for Found {
+        topic, partition, ..
+    } in found.iter_mut().filter(elsewhere)
+    {
         let named = match &*topic {
             Topic::Name(name) => (name.as_str(), &Uuid::ZERO),
             Topic::Id(id) => ("", id),
@@ -251,70 +276,73 @@ fn respond(
     }
 }
 
-fn find(
-    services: &Services,
-    context: &Context,
-    wanted: &Wanted,
-) -> Result<Arc<Partition>, ErrorCode> {
-    let view = services.cluster.view();
-    let topic = match &wanted.topic {
-        Topic::Name(name) => view.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?,
-        Topic::Id(id) => view.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?,
-    };
-    if !services.may_fetch(context, topic) {
+/// Authorizes the read of a topic, and finds its replicas.
+fn resolve<'a>(
+    reader: &Reader<'a>,
+    readable: &mut Question<'_>,
+    topic: &Topic,
+) -> Result<TopicPartitions<'a>, ErrorCode> {
+    let Reader {
+        services, context, ..
+    } = *reader;
+    if reader.is_follower && !services.are_open() {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    services.partition_of(
-        &topic.id,
-        topic.partitions.len(),
-        wanted.partition.partition,
-    )
-}
-
-fn check(readable: &mut Question<'_>, topic: &Topic) -> Result<(), ErrorCode> {
-    match topic {
-        Topic::Name(name) => readable.check(name),
-        Topic::Id(id) => readable.check_id(id),
+    let view = services.cluster.view();
+    let topic = match topic {
+        Topic::Name(name) => {
+            readable.check(name)?;
+            view.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?
+        }
+        Topic::Id(id) => {
+            readable.check_id(id)?;
+            view.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?
+        }
+    };
+    match services.may_fetch(context, topic) {
+        true => Ok(services.partitions_of(topic)),
+        false => Err(ErrorCode::TopicAuthorizationFailed),
     }
 }
 
 impl Pass {
-    /// Waits until a high watermark has moved, a partition has closed or a download has ended. False at the deadline.
-    async fn any_change(&mut self, deadline: Instant) -> bool {
-        let watches = self.high_watermarks.iter_mut().flatten();
-        let mut changes: FuturesUnordered<_> = watches.map(watch::Receiver::changed).collect();
+    /// Waits until a partition has changed or a download has ended. False at the deadline.
+    async fn any_change(&self, ready: &ReadyQueue, deadline: Instant) -> bool {
         let downloaded = async {
             let mut downloads: FuturesUnordered<_> = self.downloads.iter().cloned().collect();
             downloads.next().await
         };
         tokio::select! {
             biased;
-            change = unconstrained(changes.next()) => change.is_some(),
+            () = ready.wait() => true,
             _ = downloaded, if !self.downloads.is_empty() => true,
             () = tokio::time::sleep_until(deadline) => false,
         }
     }
 }
 
-/// Whether the consumer is at the end of a partition that is still open and has not grown since it was read.
-fn is_unchanged(
-    wanted: &Wanted,
-    found: &Found,
-    high_watermark: Option<&watch::Receiver<i64>>,
-) -> bool {
-    let end = found.partition.high_watermark;
-    wanted.partition.fetch_offset == end
-        && high_watermark.is_some_and(|now| now.has_changed().is_ok() && *now.borrow() == end)
+/// Whether the consumer has all that it may read of a partition.
+fn is_idle(reader: &Reader<'_>, wanted: &FetchPartition, found: &FetchPartitionResponse) -> bool {
+    let end = match reader.committed_only {
+        true => found.last_stable_offset,
+        false => found.high_watermark,
+    };
+    found.error.is_none() && wanted.fetch_offset == end && found.preferred_read_replica < 0
 }
 
-/// Reads the partitions, except those that have not changed since the `previous` pass.
-async fn read_all(reader: &Reader<'_>, wanted: &[Wanted], previous: Pass) -> Pass {
+/// Reads the partitions, except those that were idle in the `previous` pass and have not `changed`.
+async fn read_all(
+    reader: &Reader<'_>,
+    asked: &Asked,
+    previous: Pass,
+    changed: &BTreeSet<u64>,
+) -> Pass {
     let mut left = reader.max_bytes;
     let _stay_cached = previous.downloads;
-    let mut previous = previous.found.into_iter().zip(previous.high_watermarks);
+    let mut previous = previous.tokens.into_iter().zip(previous.found).peekable();
     let mut pass = Pass {
-        found: Vec::with_capacity(wanted.len()),
-        high_watermarks: Vec::with_capacity(wanted.len()),
+        found: Vec::with_capacity(asked.wanted.len()),
+        tokens: asked.wanted.iter().map(|want| want.token).collect(),
         ..Pass::default()
     };
     // Asked anew each time: a session, or a wait, may last longer than a permission.
@@ -322,30 +350,29 @@ async fn read_all(reader: &Reader<'_>, wanted: &[Wanted], previous: Pass) -> Pas
         services, context, ..
     } = *reader;
     let mut readable = services.question(context, Operation::Read, Kind::Topic);
-    let refused = reader.is_follower && !services.are_open();
-    for want in wanted {
-        let allowed = match refused {
-            true => Err(ErrorCode::TopicAuthorizationFailed),
-            false => check(&mut readable, &want.topic),
-        };
-        if let Some((found, high_watermark)) = previous.next()
-            && allowed.is_ok()
-            && is_unchanged(want, &found, high_watermark.as_ref())
+    let mut resolved = None;
+    for want in &asked.wanted {
+        if let Some((token, found)) = previous.next_if(|(token, _)| *token == want.token)
+            && found.is_idle
+            && !changed.contains(&token)
         {
             pass.found.push(found);
-            pass.high_watermarks.push(high_watermark);
             continue;
         }
-        let found = allowed.and_then(|()| find(services, context, want));
-        pass.high_watermarks.push(
-            found
-                .as_ref()
-                .ok()
-                .map(|partition| partition.watch_high_watermark()),
-        );
-        let mut response = match found {
-            Ok(partition) => read_one(reader, &partition, &want.partition, left, &mut pass).await,
-            Err(code) => FetchPartitionResponse::failed(want.partition.partition, code),
+        resolved.take_if(|(topic, _)| *topic != &want.topic);
+        let (_, topic) = resolved
+            .get_or_insert_with(|| (&want.topic, resolve(reader, &mut readable, &want.topic)));
+        let index = want.partition.partition;
+        let mut response = match topic
+            .as_ref()
+            .map_err(|code| *code)
+            .and_then(|topic| topic.get(index))
+        {
+            Ok(partition) => {
+                partition.reader().subscribe(&asked.ready, want.token);
+                read_one(reader, partition, &want.partition, left, &mut pass).await
+            }
+            Err(code) => FetchPartitionResponse::failed(index, code),
         };
         let Context { api, version, .. } = *context;
         response.error = errors::understood(api, version, response.error);
@@ -361,6 +388,7 @@ async fn read_all(reader: &Reader<'_>, wanted: &[Wanted], previous: Pass) -> Pas
         pass.urgent |= !response.error.is_none() || response.preferred_read_replica >= 0;
         pass.found.push(Found {
             topic: want.topic.clone(),
+            is_idle: is_idle(reader, &want.partition, &response),
             partition: response,
         });
     }

@@ -63,7 +63,7 @@ use logd_proto::api::served::{ApiKey, Request, Response};
 use logd_proto::leader::{CurrentLeader, NodeEndpoint};
 use logd_proto::messages::ShareFetchResponse;
 use logd_proto::{ErrorCode, StrBytes, Uuid};
-use logd_replication::partition::{Leadership, Partition, Registry, epoch_of};
+use logd_replication::partition::{Leadership, Partition, Registry, TopicReplicas, epoch_of};
 use logd_storage::Disk;
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -310,6 +310,16 @@ impl Services {
         self.partition_of(&topic.id, topic.partitions.len(), index)
     }
 
+    /// For a request that names many partitions of a topic.
+    fn partitions_of(&self, topic: &logd_cluster::Topic) -> TopicPartitions<'_> {
+        TopicPartitions {
+            registry: &self.partitions,
+            id: topic.id,
+            count: topic.partitions.len(),
+            replicas: self.partitions.of_topic(&topic.id),
+        }
+    }
+
     /// Whether only the broker itself writes a topic's records.
     fn is_internal(&self, topic: &Uuid) -> bool {
         let state = self.cluster.view();
@@ -322,14 +332,38 @@ impl Services {
         partitions: usize,
         index: i32,
     ) -> Result<Arc<Partition>, ErrorCode> {
-        if !usize::try_from(index).is_ok_and(|i| i < partitions) {
-            return Err(ErrorCode::UnknownTopicOrPartition);
-        }
-        self.partitions.get(topic, index).ok_or_else(|| {
-            match self.partitions.failure(topic, index) {
-                Some(_) => ErrorCode::KafkaStorageError,
-                None => ErrorCode::NotLeaderOrFollower,
-            }
-        })
+        check_index(partitions, index)?;
+        let replica = self.partitions.get(topic, index);
+        replica.ok_or_else(|| missing_replica(&self.partitions, topic, index))
+    }
+}
+
+/// The local replicas of one topic, looked up once.
+struct TopicPartitions<'a> {
+    registry: &'a Registry,
+    id: Uuid,
+    count: usize,
+    replicas: TopicReplicas,
+}
+
+impl TopicPartitions<'_> {
+    fn get(&self, index: i32) -> Result<&Arc<Partition>, ErrorCode> {
+        check_index(self.count, index)?;
+        let replica = self.replicas.get(index);
+        replica.ok_or_else(|| missing_replica(self.registry, &self.id, index))
+    }
+}
+
+fn check_index(partitions: usize, index: i32) -> Result<(), ErrorCode> {
+    match usize::try_from(index).is_ok_and(|index| index < partitions) {
+        true => Ok(()),
+        false => Err(ErrorCode::UnknownTopicOrPartition),
+    }
+}
+
+fn missing_replica(registry: &Registry, topic: &Uuid, index: i32) -> ErrorCode {
+    match registry.failure(topic, index) {
+        Some(_) => ErrorCode::KafkaStorageError,
+        None => ErrorCode::NotLeaderOrFollower,
     }
 }

@@ -124,6 +124,21 @@ impl LeaderLease {
         self.confirm_within(CONFIRM_WAIT).await
     }
 
+    /// The term in which this replica leads, if [`Self::confirm`] would succeed without asking the majority.
+    pub(super) fn confirmed_term(&self) -> Option<u64> {
+        let raft = &self.replica.raft;
+        let term = raft.role.serving_term()?;
+        // In this order: a lease that is renewed after it had expired is counted before it shows.
+        let is_confirmed = raft.is_alone()
+            || (self.reaches_majority()
+                && raft
+                    .role
+                    .heir_in(term)
+                    .is_none_or(|next| next == self.replica.id)
+                && *self.confirmed.lock() == Some((term, self.peers.expirations())));
+        is_confirmed.then_some(term)
+    }
+
     /// As [`Self::confirm`], for one leader epoch. It waits for a late heartbeat and a slow majority: a coordinator's clients
     /// lose more by leaving than by waiting.
     pub async fn confirm_epoch(&self, epoch: i32) -> bool {

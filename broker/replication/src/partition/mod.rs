@@ -28,6 +28,7 @@ mod replica;
 mod retention;
 mod scrub;
 mod state;
+mod subscribers;
 mod tier;
 mod timestamps;
 mod write;
@@ -70,13 +71,14 @@ pub use read::{
     RecordBatches, RemoteBatches, RemoteLog, RemoteRead, RemoteStorage, ServedBy, TimeOffset,
     TimeQuery,
 };
-pub use registry::Registry;
+pub use registry::{Registry, TopicReplicas};
 pub use replica::{Leadership, LogOffsets, MirrorPhase, NodeOf, epoch_of};
 pub use retention::keep as keep_retention;
 pub use scrub::keep as keep_scrubbed;
 pub use state::{
     Clock, Expiration, FeatureGate, OpenTransaction, PartitionState, TrackedProducerIds,
 };
+pub use subscribers::ReadyQueue;
 pub use tier::{LocalTier, RestoredLog, promote_survivor};
 pub use timestamps::{LogPosition, record_timestamps};
 pub use write::{
@@ -200,6 +202,7 @@ impl Partition {
                 writes.lock().on_role_change(spec.replica, role, now);
                 (spec.on_role)(role);
                 progress.recheck.notify_waiters();
+                progress.subscribers.notify();
                 activity.mark();
             }),
         };

@@ -28,11 +28,49 @@ struct EarlyBatch {
     refused_at: Instant,
 }
 
+/// The replicas of one topic at one moment, by partition number. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct TopicReplicas(Arc<Vec<Option<Arc<Partition>>>>);
+
+impl TopicReplicas {
+    pub fn get(&self, index: i32) -> Option<&Arc<Partition>> {
+        self.0.get(usize::try_from(index).ok()?)?.as_ref()
+    }
+}
+
+#[derive(Debug, Default)]
+struct ReplicaTable {
+    /// In order, so that whoever goes through all does so in the same order every time.
+    by_topic: BTreeMap<Uuid, TopicReplicas>,
+    len: usize,
+}
+
+impl ReplicaTable {
+    /// Returns the previous replica.
+    fn set(
+        &mut self,
+        topic: Uuid,
+        index: i32,
+        replica: Option<Arc<Partition>>,
+    ) -> Option<Arc<Partition>> {
+        let index = usize::try_from(index).ok()?;
+        let slots = Arc::make_mut(&mut self.by_topic.entry(topic).or_default().0);
+        slots.resize(slots.len().max(index + 1), None);
+        self.len += usize::from(replica.is_some());
+        let previous = std::mem::replace(&mut slots[index], replica);
+        self.len -= usize::from(previous.is_some());
+        while slots.pop_if(|slot| slot.is_none()).is_some() {}
+        if slots.is_empty() {
+            self.by_topic.remove(&topic);
+        }
+        previous
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Registry {
     early_batches: Mutex<VecDeque<EarlyBatch>>,
-    /// In order, so that whoever goes through all does so in the same order every time.
-    by_key: RwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
+    replicas: RwLock<ReplicaTable>,
     /// Partitions that should be here and cannot be opened, and why.
     failed: RwLock<BTreeMap<(Uuid, i32), String>>,
     changed: watch::Sender<()>,
@@ -42,15 +80,31 @@ pub struct Registry {
 
 impl Registry {
     pub fn get(&self, topic: &Uuid, index: i32) -> Option<Arc<Partition>> {
-        self.by_key.read().get(&(*topic, index)).cloned()
+        self.replicas
+            .read()
+            .by_topic
+            .get(topic)?
+            .get(index)
+            .cloned()
+    }
+
+    /// For a request that names many partitions. Do not keep the result: it keeps removed replicas open.
+    pub fn of_topic(&self, topic: &Uuid) -> TopicReplicas {
+        let replicas = self.replicas.read();
+        replicas.by_topic.get(topic).cloned().unwrap_or_default()
     }
 
     pub fn all(&self) -> Vec<Arc<Partition>> {
-        self.by_key.read().values().cloned().collect()
+        let replicas = self.replicas.read();
+        let mut all = Vec::with_capacity(replicas.len);
+        for topic in replicas.by_topic.values() {
+            all.extend(topic.0.iter().flatten().cloned());
+        }
+        all
     }
 
     pub fn len(&self) -> usize {
-        self.by_key.read().len()
+        self.replicas.read().len
     }
 
     /// How long to wait before all partitions are looked at again: `least`, or longer if there are many.
@@ -65,7 +119,7 @@ impl Registry {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.by_key.read().is_empty()
+        self.len() == 0
     }
 
     /// Why a partition that belongs here could not be opened: its files are damaged, most likely.
@@ -127,12 +181,16 @@ impl Registry {
             let mut sequencer = partition.writer.sequencer();
             sequencer.on_rejected(batch.source, batch.refused_at);
         }
-        let mut by_key = self.by_key.write();
+        partition.replica.progress.subscribers.set_closed(false);
+        let mut replicas = self.replicas.write();
         if let Some(remote) = self.remote.get() {
             partition.reader.set_remote_storage(remote);
         }
-        by_key.insert(key, partition.clone());
-        drop(by_key);
+        let replaced = replicas.set(key.0, key.1, Some(partition.clone()));
+        drop(replicas);
+        if let Some(replaced) = replaced.filter(|old| !Arc::ptr_eq(old, &partition)) {
+            replaced.replica.progress.subscribers.set_closed(true);
+        }
         early.retain(|batch| batch.key != key);
         drop(early);
         partition.writer.activity.report_to(self.active.clone());
@@ -153,7 +211,10 @@ impl Registry {
 
     pub fn remove(&self, topic: &Uuid, index: i32) -> Option<Arc<Partition>> {
         self.failed.write().remove(&(*topic, index));
-        let removed = self.by_key.write().remove(&(*topic, index));
+        let removed = self.replicas.write().set(*topic, index, None);
+        if let Some(removed) = &removed {
+            removed.replica.progress.subscribers.set_closed(true);
+        }
         self.changed.send_replace(());
         removed
     }

@@ -11,6 +11,7 @@ use super::producer::{
     ActiveProducer, BatchSequence, CommittedState, ForgottenProducers, MarkerRequest,
     ProducerFormat, ProducerStates, ProducerTransaction, TransactionStates,
 };
+use super::subscribers::Subscribers;
 use super::write_meter::WriteMeter;
 use crate::raft::{Apply, Committed, ControlKind, EntryKind, Proposal};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -112,6 +113,8 @@ pub struct CommitProgress {
     cleanable: AtomicI64,
     /// Wakes deferred batches and markers, in the order of their arrival, when their check may have a new result.
     pub recheck: Notify,
+    /// Fetches, which wait for any change of the offsets that clients see.
+    pub subscribers: Subscribers,
     pub cursors: ReplayCursors,
     pub write_meter: WriteMeter,
 }
@@ -120,6 +123,7 @@ impl CommitProgress {
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
             recheck: Notify::new(),
+            subscribers: Subscribers::default(),
             high_watermark: watch::channel(0).0,
             log_start: AtomicI64::new(0),
             manifest: Mutex::default(),
@@ -195,6 +199,7 @@ impl CommitProgress {
         });
         if moved {
             self.recheck.notify_waiters();
+            self.subscribers.notify();
         }
     }
 }
@@ -356,7 +361,9 @@ impl PartitionState {
         let (first, any) = (self.transactions.first_open(end), self.transactions.any());
         let first = first.unwrap_or(i64::MAX);
         self.progress.has_transactions.store(any, Ordering::Release);
-        self.progress.first_open.store(first, Ordering::Release);
+        if self.progress.first_open.swap(first, Ordering::AcqRel) < first {
+            self.progress.subscribers.notify();
+        }
     }
 
     fn forget(&mut self, now_ms: i64, silence_ms: i64) {
@@ -501,6 +508,7 @@ impl PartitionState {
     fn raise_log_start(&self, to: i64) {
         if self.progress.log_start.fetch_max(to, Ordering::AcqRel) < to {
             self.progress.cursors.clear();
+            self.progress.subscribers.notify();
         }
         self.log.set_floor(self.progress.local_start());
     }

@@ -287,6 +287,13 @@ impl FailureDetector {
         self.lease_expiries.load(Ordering::Acquire)
     }
 
+    /// A value that changes whenever a lease has expired or was renewed after that.
+    pub fn lease_state(&self) -> (u64, usize) {
+        let peers = self.peers.read();
+        let granted = peers.values().filter(|times| is_recent(times.acknowledged));
+        (self.lease_expiries(), granted.count())
+    }
+
     /// The peer's process has ended, which voids the leases in both directions.
     pub fn forget(&self, disk: DiskId) {
         self.peers.write().remove(&disk);

@@ -133,7 +133,7 @@ impl RoleCell {
         self.heir_in(term)
     }
 
-    fn heir_in(&self, term: u64) -> Option<DiskId> {
+    pub fn heir_in(&self, term: u64) -> Option<DiskId> {
         let heir = self.heir.lock().filter(|(in_term, _)| *in_term == term);
         heir.map(|(_, to)| to)
     }

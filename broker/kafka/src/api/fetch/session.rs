@@ -2,14 +2,25 @@
 //!
 //! Promise: a client that applies every answer knows what a whole answer would tell it: an answer leaves a
 //! partition out only if it has neither records nor news. Partitions that gave records go to the end, so
-//! that none starves while an answer has no room for all. Pure: no clock, no lock, no reading.
+//! that none starves while an answer has no room for all.
+//!
+//! A request reads only the partitions that are *due*. One stops being due when a response has found it idle, and is due
+//! again when the client names it, when its replica reports a change, or in a full scan. No clock, no reading.
 //! Not here: how many sessions there may be (`cache`).
 
 use logd_proto::fetch::{
     FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopicResponse, ForgottenTopic,
 };
 use logd_proto::{ErrorCode, StrBytes, Uuid};
-use std::collections::{BTreeMap, HashMap};
+use logd_replication::partition::ReadyQueue;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Full scans notice the few changes that no replica reports, such as a Raft group that has failed. With these intervals
+/// they take about a thousandth of a core.
+const SCAN_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const SCAN_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(1);
 
 /// How a client names topics. A session keeps to one way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +55,8 @@ impl Topic {
 /// A partition to be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
+    /// Stands for the partition in the reader's [`ReadyQueue`].
+    pub token: u64,
     pub topic: Topic,
     pub partition: FetchPartition,
 }
@@ -53,26 +66,48 @@ pub struct Wanted {
 pub struct Found {
     pub topic: Topic,
     pub partition: FetchPartitionResponse,
+    /// Another read would find the same, until the replica reports a change or the [`ReadConditions`] change.
+    pub is_idle: bool,
+}
+
+/// What the result of a read depends on, besides the partition and the client's position.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ReadConditions {
+    /// The version of the metadata, which has the topics and the ACLs.
+    pub metadata: (u32, u64),
+    pub leases: (u64, usize),
+    pub enforces_acls: bool,
+    /// A session can continue on another connection, with another principal.
+    pub connection: u64,
+    pub committed_only: bool,
+    pub has_rack: bool,
 }
 
 /// The request's partitions, one by one.
 pub fn wanted(request: &FetchRequest, naming: Naming) -> Vec<Wanted> {
-    let topics = request.topics.iter();
-    let each = topics.flat_map(|topic| {
+    let count = request.topics.iter().map(|t| t.partitions.len()).sum();
+    let mut all = Vec::with_capacity(count);
+    for topic in &request.topics {
         let name = Topic::of(naming, &topic.name, topic.topic_id);
-        topic.partitions.iter().map(move |partition| Wanted {
-            topic: name.clone(),
-            partition: partition.clone(),
-        })
-    });
-    each.collect()
+        for partition in &topic.partitions {
+            all.push(Wanted {
+                token: all.len() as u64,
+                topic: name.clone(),
+                partition: partition.clone(),
+            });
+        }
+    }
+    all
 }
 
 /// Groups partitions as an answer does: neighbours of one topic share an entry.
 pub fn by_topic(found: Vec<Found>) -> Vec<FetchTopicResponse> {
     let mut last = None;
     let mut topics: Vec<FetchTopicResponse> = Vec::new();
-    for Found { topic, partition } in found {
+    for Found {
+        topic, partition, ..
+    } in found
+    {
         match topics.last_mut() {
             Some(same) if last.as_ref() == Some(&topic) => same.partitions.push(partition),
             _ => {
@@ -135,6 +170,8 @@ impl Told {
 struct Member {
     wanted: Wanted,
     told: Told,
+    /// Members are read in this order.
+    position: u64,
 }
 
 /// The session as the broker keeps it.
@@ -143,10 +180,16 @@ pub struct Session {
     naming: Naming,
     /// The number of the request that is to come next.
     epoch: i32,
-    /// In the order of reading.
-    order: BTreeMap<u64, Member>,
-    places: HashMap<(Topic, i32), u64>,
-    last_place: u64,
+    /// By token.
+    members: HashMap<u64, Member>,
+    tokens: HashMap<(Topic, i32), u64>,
+    /// The tokens of the members that the next request reads, by position.
+    due: BTreeMap<u64, u64>,
+    ready: Arc<ReadyQueue>,
+    /// The conditions and the time of the last full scan.
+    scanned: Option<(ReadConditions, Instant)>,
+    /// A new member's position is also its token.
+    last_position: u64,
 }
 
 /// The numbers of requests go from 1 to the largest, and then from 1 again: 0 opens a session.
@@ -155,18 +198,22 @@ fn after(epoch: i32) -> i32 {
 }
 
 impl Session {
-    /// Opens a session for a full request, given the answers to it.
+    /// Opens a session for a full request, given the answers to it. All its partitions are due.
     pub fn open(naming: Naming, wanted: &[Wanted], answers: &[Found]) -> Self {
         let mut session = Self {
             naming,
             epoch: after(0),
-            order: BTreeMap::new(),
-            places: HashMap::new(),
-            last_place: 0,
+            members: HashMap::new(),
+            tokens: HashMap::new(),
+            due: BTreeMap::new(),
+            ready: ReadyQueue::new(),
+            scanned: None,
+            last_position: 0,
         };
         session.want(wanted);
         for found in answers {
-            if let Some(member) = session.member(found) {
+            let token = session.token_of(found);
+            if let Some(member) = token.and_then(|token| session.members.get_mut(&token)) {
                 member.told = Told::by(&found.partition);
             }
         }
@@ -180,7 +227,12 @@ impl Session {
 
     /// Partitions it holds.
     pub fn len(&self) -> usize {
-        self.order.len()
+        self.members.len()
+    }
+
+    /// The queue that every read for this session must subscribe first.
+    pub fn ready(&self) -> &Arc<ReadyQueue> {
+        &self.ready
     }
 
     /// Applies the session's next request. Returns what to read for it, in order; the results go to
@@ -193,6 +245,7 @@ impl Session {
         epoch: i32,
         naming: Naming,
         request: &FetchRequest,
+        (conditions, now): (ReadConditions, Instant),
     ) -> Result<Vec<Wanted>, ErrorCode> {
         if epoch != self.epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
@@ -203,30 +256,74 @@ impl Session {
         self.want(&wanted(request, naming));
         self.forget(&request.forgotten_topics);
         self.epoch = after(epoch);
-        Ok(self.order.values().map(|m| m.wanted.clone()).collect())
+        let count = u32::try_from(self.len()).unwrap_or(u32::MAX);
+        let interval = SCAN_INTERVAL_MIN.max(SCAN_INTERVAL_PER_PARTITION.saturating_mul(count));
+        if self
+            .scanned
+            .is_none_or(|(before, at)| before != conditions || now >= at + interval)
+        {
+            self.scanned = Some((conditions, now));
+            let all = self.members.iter();
+            self.due
+                .extend(all.map(|(token, member)| (member.position, *token)));
+        }
+        self.collect_ready(epoch).map(|(wanted, _)| wanted)
+    }
+
+    /// Makes the partitions that have changed due. Returns all that are due, in order, and the tokens of the changed ones.
+    /// The request `epoch` must read those again before it responds.
+    ///
+    /// # Errors
+    /// If another request of the session has come meanwhile, which would miss the changes.
+    pub fn collect_ready(&mut self, epoch: i32) -> Result<(Vec<Wanted>, BTreeSet<u64>), ErrorCode> {
+        self.check_current(epoch)?;
+        let changed = self.ready.take();
+        for token in &changed {
+            if let Some(member) = self.members.get(token) {
+                self.due.insert(member.position, *token);
+            }
+        }
+        let due = self
+            .due
+            .values()
+            .filter_map(|token| self.members.get(token));
+        Ok((due.map(|member| member.wanted.clone()).collect(), changed))
+    }
+
+    fn check_current(&self, epoch: i32) -> Result<(), ErrorCode> {
+        match after(epoch) == self.epoch {
+            true => Ok(()),
+            false => Err(ErrorCode::InvalidFetchSessionEpoch),
+        }
     }
 
     fn want(&mut self, wanted: &[Wanted]) {
         // Partitions of one topic stand together and share the memory of its name.
         let mut name: Option<(&Topic, Topic)> = None;
-        for Wanted { topic, partition } in wanted {
+        for Wanted {
+            topic, partition, ..
+        } in wanted
+        {
             let kept = match &name {
                 Some((of, kept)) if *of == topic => kept.clone(),
                 _ => name.insert((topic, topic.kept())).1.clone(),
             };
             let key = (kept.clone(), partition.partition);
-            if let Some(member) = self.places.get(&key).and_then(|p| self.order.get_mut(p)) {
-                member.wanted.partition = partition.clone();
-                continue;
-            }
-            self.last_place += 1;
-            self.places.insert(key, self.last_place);
-            let wanted = Wanted {
-                topic: kept,
-                partition: partition.clone(),
-            };
-            let told = Told::NOTHING;
-            self.order.insert(self.last_place, Member { wanted, told });
+            let token = *self.tokens.entry(key).or_insert_with(|| {
+                self.last_position += 1;
+                self.last_position
+            });
+            let member = self.members.entry(token).or_insert_with(|| Member {
+                wanted: Wanted {
+                    token,
+                    topic: kept,
+                    partition: partition.clone(),
+                },
+                told: Told::NOTHING,
+                position: token,
+            });
+            member.wanted.partition = partition.clone();
+            self.due.insert(member.position, token);
         }
     }
 
@@ -234,16 +331,17 @@ impl Session {
         for topic in topics {
             let name = Topic::of(self.naming, &topic.name, topic.topic_id);
             for index in &topic.partitions {
-                if let Some(place) = self.places.remove(&(name.clone(), *index)) {
-                    self.order.remove(&place);
+                let token = self.tokens.remove(&(name.clone(), *index));
+                if let Some(member) = token.and_then(|token| self.members.remove(&token)) {
+                    self.due.remove(&member.position);
                 }
             }
         }
     }
 
-    fn member(&mut self, found: &Found) -> Option<&mut Member> {
+    fn token_of(&self, found: &Found) -> Option<u64> {
         let key = (found.topic.clone(), found.partition.partition);
-        self.order.get_mut(self.places.get(&key)?)
+        self.tokens.get(&key).copied()
     }
 
     /// Returns those results for the request `epoch` that the client does not know yet, and notes
@@ -252,35 +350,26 @@ impl Session {
     /// # Errors
     /// If another request of the session has come meanwhile.
     pub fn answer(&mut self, epoch: i32, found: Vec<Found>) -> Result<Vec<Found>, ErrorCode> {
-        if after(epoch) != self.epoch {
-            return Err(ErrorCode::InvalidFetchSessionEpoch);
-        }
+        self.check_current(epoch)?;
         let mut news = Vec::new();
         for found in found {
-            let Some(member) = self.member(&found) else {
+            let token = self.token_of(&found);
+            let Some(member) = token.and_then(|token| self.members.get_mut(&token)) else {
                 continue;
             };
-            if !member.told.lacks(&found.partition) {
-                continue;
+            if found.is_idle {
+                self.due.remove(&member.position);
+            } else if found.partition.record_bytes() > 0 {
+                self.due.remove(&member.position);
+                self.last_position += 1;
+                member.position = self.last_position;
+                self.due.insert(member.position, member.wanted.token);
             }
-            member.told = Told::by(&found.partition);
-            if found.partition.record_bytes() > 0 {
-                self.move_to_the_end(&found);
+            if member.told.lacks(&found.partition) {
+                member.told = Told::by(&found.partition);
+                news.push(found);
             }
-            news.push(found);
         }
         Ok(news)
-    }
-
-    fn move_to_the_end(&mut self, found: &Found) {
-        let key = (found.topic.clone(), found.partition.partition);
-        let Some(place) = self.places.get_mut(&key) else {
-            return;
-        };
-        if let Some(member) = self.order.remove(place) {
-            self.last_place += 1;
-            *place = self.last_place;
-            self.order.insert(self.last_place, member);
-        }
     }
 }

@@ -2,15 +2,17 @@
 //! many.
 
 use super::cache::{Cache, CacheLimits, Privilege};
-use super::session::{Found, Naming, Session, Topic, Wanted, by_topic};
-use super::sessions::{NO_SESSION, Sessions};
+use super::session::{Found, Naming, ReadConditions, Session, Topic, Wanted, by_topic};
+use super::sessions::{Asked, NO_SESSION, Sessions};
 use bytes::Bytes;
 use logd_proto::fetch::{
     EpochEnd, FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopic, ForgottenTopic,
 };
 use logd_proto::{ErrorCode, StrBytes, Uuid};
+use logd_replication::partition::ReadyQueue;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const PARTITIONS: i32 = 6;
@@ -57,6 +59,7 @@ fn request(id: i32, epoch: i32, wants: Vec<FetchPartition>, forgets: Vec<i32>) -
 
 fn found(index: i32, high_watermark: i64, bytes: usize) -> Found {
     Found {
+        is_idle: false,
         topic: topic(),
         partition: FetchPartitionResponse {
             high_watermark,
@@ -71,6 +74,7 @@ fn found(index: i32, high_watermark: i64, bytes: usize) -> Found {
 fn opened(count: i32) -> Session {
     let wanted: Vec<_> = (0..count)
         .map(|index| Wanted {
+            token: 0,
             topic: topic(),
             partition: partition(index, 0),
         })
@@ -79,13 +83,24 @@ fn opened(count: i32) -> Session {
     Session::open(Naming::Names, &wanted, &answers)
 }
 
+fn unchanged() -> ReadConditions {
+    ReadConditions::default()
+}
+
 fn indexes(found: &[Found]) -> Vec<i32> {
     found.iter().map(|f| f.partition.partition).collect()
 }
 
 fn go_on(session: &mut Session, epoch: i32) -> Vec<Wanted> {
     let request = request(1, epoch, vec![], vec![]);
-    session.advance(epoch, Naming::Names, &request).unwrap()
+    session
+        .advance(
+            epoch,
+            Naming::Names,
+            &request,
+            (unchanged(), Instant::now()),
+        )
+        .unwrap()
 }
 
 #[test]
@@ -115,6 +130,7 @@ fn trap_11_an_answer_holds_only_partitions_with_records_or_news() {
 fn trap_11_a_partition_is_told_of_again_when_its_error_is_over() {
     let mut session = opened(2);
     let failed = Found {
+        is_idle: false,
         topic: topic(),
         partition: FetchPartitionResponse::failed(1, ErrorCode::NotLeaderOrFollower),
     };
@@ -136,7 +152,12 @@ fn trap_11_requests_of_a_session_come_in_their_order_or_are_refused() {
     let mut session = opened(1);
     let ask = |session: &mut Session, epoch| {
         let request = request(1, epoch, vec![], vec![]);
-        session.advance(epoch, Naming::Names, &request)
+        session.advance(
+            epoch,
+            Naming::Names,
+            &request,
+            (unchanged(), Instant::now()),
+        )
     };
     assert_eq!(
         ask(&mut session, 2),
@@ -166,7 +187,12 @@ fn trap_11_epochs_go_round_without_the_one_that_opens_a_session() {
 #[test]
 fn trap_06_a_session_that_mixes_names_and_ids_is_refused() {
     let mut session = opened(1);
-    let by_id = session.advance(1, Naming::Ids, &request(1, 1, vec![], vec![]));
+    let by_id = session.advance(
+        1,
+        Naming::Ids,
+        &request(1, 1, vec![], vec![]),
+        (unchanged(), Instant::now()),
+    );
     assert_eq!(by_id, Err(ErrorCode::FetchSessionTopicIdError));
     assert!(
         !go_on(&mut session, 1).is_empty(),
@@ -196,7 +222,9 @@ fn trap_09_partitions_that_gave_records_go_to_the_end_so_that_none_starves() {
 fn forgotten_partitions_are_read_no_more_and_new_ones_come_last() {
     let mut session = opened(3);
     let request = request(1, 1, vec![partition(9, 4), partition(2, 8)], vec![0]);
-    let order = session.advance(1, Naming::Names, &request).unwrap();
+    let order = session
+        .advance(1, Naming::Names, &request, (unchanged(), Instant::now()))
+        .unwrap();
     let order: Vec<_> = order
         .iter()
         .map(|w| (w.partition.partition, w.partition.fetch_offset))
@@ -215,6 +243,7 @@ fn a_session_keeps_no_frame_in_memory() {
     let frame = Bytes::from(vec![b'a'; 1 << 20]);
     let name = StrBytes::try_from(frame.slice(0..6)).unwrap();
     let wanted = Wanted {
+        token: 0,
         topic: Topic::Name(name),
         partition: partition(0, 0),
     };
@@ -241,6 +270,54 @@ fn neighbours_of_one_topic_are_named_once() {
     assert_eq!(shape, [("orders", 2), ("others", 1), ("orders", 1)]);
 }
 
+fn idle(wanted: &[Wanted]) -> Vec<Found> {
+    let idle = |want: &Wanted| Found {
+        is_idle: true,
+        ..found(want.partition.partition, 0, 0)
+    };
+    wanted.iter().map(idle).collect()
+}
+
+#[test]
+fn a_fetch_reads_only_what_changed_among_ten_thousand_partitions() {
+    let (mut session, start) = (opened(10_000), Instant::now());
+    let mut epoch = 0;
+    let mut fetch = |session: &mut Session, wants, conditions, now| {
+        epoch += 1;
+        let request = request(1, epoch, wants, vec![]);
+        let wanted = session.advance(epoch, Naming::Names, &request, (conditions, now));
+        let wanted = wanted.unwrap();
+        session.answer(epoch, idle(&wanted)).unwrap();
+        wanted
+    };
+    let all = fetch(&mut session, vec![], unchanged(), start);
+    assert_eq!(all.len(), 10_000);
+    assert_eq!(fetch(&mut session, vec![], unchanged(), start), []);
+    session.ready().push(all[7].token);
+    let read = fetch(&mut session, vec![partition(3, 0)], unchanged(), start);
+    assert_eq!(read, [all[3].clone(), all[7].clone()]);
+
+    let other = ReadConditions {
+        metadata: (0, 1),
+        ..unchanged()
+    };
+    assert_eq!(fetch(&mut session, vec![], other, start), all);
+    assert_eq!(fetch(&mut session, vec![], other, start), []);
+    assert_eq!(fetch(&mut session, vec![], other, start + AGE), all);
+}
+
+#[test]
+fn a_superseded_request_takes_no_change_from_its_successor() {
+    let mut session = opened(1);
+    let first = go_on(&mut session, 1);
+    let second = go_on(&mut session, 2);
+    session.ready().push(first[0].token);
+    let late = session.collect_ready(1);
+    assert_eq!(late, Err(ErrorCode::InvalidFetchSessionEpoch));
+    session.answer(2, idle(&second)).unwrap();
+    assert_eq!(go_on(&mut session, 3), first);
+}
+
 // --- requests and the sessions of a broker ---------------------------------------------------------------
 
 fn sessions(sessions: usize, partitions: usize) -> Sessions {
@@ -254,7 +331,12 @@ fn sessions(sessions: usize, partitions: usize) -> Sessions {
 /// Opens a session of `count` partitions.
 fn open(sessions: &Sessions, now: Instant, count: i32) -> i32 {
     let wants = (0..count).map(|index| partition(index, 0)).collect();
-    let asked = sessions.begin(now, Naming::Names, &request(0, 0, wants, vec![]));
+    let asked = sessions.begin(
+        now,
+        Naming::Names,
+        &request(0, 0, wants, vec![]),
+        unchanged(),
+    );
     let answers: Vec<_> = (0..count).map(|index| found(index, 0, 0)).collect();
     let (id, told) = sessions.finish(now, asked.unwrap(), answers).unwrap();
     assert_eq!(told.len(), usize::try_from(count).unwrap());
@@ -266,7 +348,12 @@ fn trap_11_a_whole_request_opens_a_session_and_the_last_one_closes_it() {
     let (sessions, now) = (sessions(10, 100), Instant::now());
     let id = open(&sessions, now, 3);
     assert!(id > 0);
-    let asked = sessions.begin(now, Naming::Names, &request(id, 1, vec![], vec![]));
+    let asked = sessions.begin(
+        now,
+        Naming::Names,
+        &request(id, 1, vec![], vec![]),
+        unchanged(),
+    );
     let asked = asked.unwrap();
     assert_eq!(asked.wanted.len(), 3);
     let news = sessions.finish(now, asked, vec![found(0, 0, 0), found(1, 7, 0)]);
@@ -276,12 +363,18 @@ fn trap_11_a_whole_request_opens_a_session_and_the_last_one_closes_it() {
         now,
         Naming::Names,
         &request(id, -1, vec![partition(0, 0)], vec![]),
+        unchanged(),
     );
     let (none, whole) = sessions
         .finish(now, closing.unwrap(), vec![found(0, 0, 0)])
         .unwrap();
     assert_eq!((none, whole.len()), (NO_SESSION, 1));
-    let after = sessions.begin(now, Naming::Names, &request(id, 2, vec![], vec![]));
+    let after = sessions.begin(
+        now,
+        Naming::Names,
+        &request(id, 2, vec![], vec![]),
+        unchanged(),
+    );
     assert_eq!(after.err(), Some(ErrorCode::FetchSessionIdNotFound));
     assert_eq!(sessions.counts().sessions, 0);
 }
@@ -291,7 +384,12 @@ fn trap_11_an_unknown_session_and_a_wrong_epoch_are_told_apart() {
     let (sessions, now) = (sessions(10, 100), Instant::now());
     let id = open(&sessions, now, 1);
     let ask = |id, epoch| {
-        let asked = sessions.begin(now, Naming::Names, &request(id, epoch, vec![], vec![]));
+        let asked = sessions.begin(
+            now,
+            Naming::Names,
+            &request(id, epoch, vec![], vec![]),
+            unchanged(),
+        );
         asked.err()
     };
     assert_eq!(ask(id ^ 1, 1), Some(ErrorCode::FetchSessionIdNotFound));
@@ -303,7 +401,12 @@ fn trap_11_an_unknown_session_and_a_wrong_epoch_are_told_apart() {
 fn a_session_whose_partitions_are_all_forgotten_is_over() {
     let (sessions, now) = (sessions(10, 100), Instant::now());
     let id = open(&sessions, now, 1);
-    let asked = sessions.begin(now, Naming::Names, &request(id, 1, vec![], vec![0]));
+    let asked = sessions.begin(
+        now,
+        Naming::Names,
+        &request(id, 1, vec![], vec![0]),
+        unchanged(),
+    );
     let answer = sessions.finish(now, asked.unwrap(), vec![]);
     assert_eq!(answer, Ok((NO_SESSION, vec![])));
     assert_eq!(sessions.counts().sessions, 0);
@@ -323,7 +426,12 @@ fn a_session_that_outgrows_the_limit_of_partitions_is_over() {
     let (sessions, now) = (sessions(10, 5), Instant::now());
     let id = open(&sessions, now, 3);
     let more = (3..9).map(|index| partition(index, 0)).collect();
-    let asked = sessions.begin(now, Naming::Names, &request(id, 1, more, vec![]));
+    let asked = sessions.begin(
+        now,
+        Naming::Names,
+        &request(id, 1, more, vec![]),
+        unchanged(),
+    );
     assert_eq!(asked.err(), Some(ErrorCode::FetchSessionIdNotFound));
     let counts = sessions.counts();
     assert_eq!((counts.sessions, counts.partitions), (0, 0));
@@ -451,6 +559,12 @@ enum Event {
     Fetch(usize),
     /// A request whose answer is lost: the next one opens a new session.
     Lost(usize),
+    /// A request that reads, and then gets an empty response because of a quota.
+    Throttled,
+    /// A request that waits, and during which records are appended to a partition.
+    Woken(i32),
+    /// Records are appended between a request's read and its response.
+    Overtaken(i32),
 }
 
 fn events() -> impl Strategy<Value = Vec<Event>> {
@@ -461,7 +575,10 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
         1 => index.clone().prop_map(Event::Break),
         1 => index.clone().prop_map(Event::Repair),
         1 => index.clone().prop_map(Event::Want),
-        1 => index.prop_map(Event::Forget),
+        1 => index.clone().prop_map(Event::Forget),
+        1 => Just(Event::Throttled),
+        1 => index.clone().prop_map(Event::Woken),
+        1 => index.prop_map(Event::Overtaken),
         6 => (0..30usize).prop_map(Event::Fetch),
         1 => (0..30usize).prop_map(Event::Lost),
     ];
@@ -469,17 +586,26 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 }
 
 /// A partition as it is. A byte is a record.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 struct Place {
     start: i64,
     end: i64,
     broken: bool,
+    subscriber: Option<(Arc<ReadyQueue>, u64)>,
 }
 
 /// What a client knows of a partition: fault, high watermark, log start.
 type Known = (bool, i64, i64);
 
 impl Place {
+    /// Notifies the subscriber once, as a replica does.
+    fn changed(&mut self) -> &mut Self {
+        if let Some((queue, token)) = self.subscriber.take() {
+            queue.push(token);
+        }
+        self
+    }
+
     fn truth(&self) -> Known {
         if self.broken {
             (true, -1, -1)
@@ -541,61 +667,80 @@ impl Client {
     }
 }
 
-fn fetch(
-    sessions: &Sessions,
-    now: Instant,
-    places: &BTreeMap<i32, Place>,
-    client: &mut Client,
-    mut room: usize,
-) -> (i32, Vec<Found>) {
-    let asked = sessions.begin(now, Naming::Names, &client.request());
-    let asked = asked.expect("an honest client's request is taken");
-    // Even if the request leaves partitions out, the session reads all that the client wants, at
-    // its positions.
-    let read: BTreeMap<_, _> = asked
-        .wanted
-        .iter()
-        .map(|w| (w.partition.partition, w.partition.fetch_offset))
-        .collect();
-    assert_eq!(read, client.positions);
-    let answers = asked.wanted.iter().map(|w| Found {
-        topic: w.topic.clone(),
-        partition: places[&w.partition.partition].read(&w.partition, &mut room),
-    });
-    let answers = answers.collect();
-    sessions
-        .finish(now, asked, answers)
-        .expect("no later request has come")
+type Places = BTreeMap<i32, Place>;
+
+fn read(asked: &Asked, places: &mut Places, client: &Client, mut room: usize) -> Vec<Found> {
+    let read = |w: &Wanted| {
+        let (index, offset) = (w.partition.partition, w.partition.fetch_offset);
+        assert_eq!(offset, client.positions[&index]);
+        let place = places.get_mut(&index).unwrap();
+        place.subscriber = Some((asked.ready.clone(), w.token));
+        Found {
+            topic: w.topic.clone(),
+            partition: place.read(&w.partition, &mut room),
+            is_idle: !place.broken && offset == place.end,
+        }
+    };
+    asked.wanted.iter().map(read).collect()
 }
 
 proptest! {
+    /// The clock stands still, so no full scan makes up for a lost wakeup.
     #[test]
     fn trap_11_a_client_by_its_session_knows_what_one_that_asks_in_full_knows(events in events()) {
         let (sessions, now) = (sessions(4, 100), Instant::now());
-        let mut places: BTreeMap<i32, Place> =
-            (0..PARTITIONS).map(|index| (index, Place::default())).collect();
+        let mut places: Places = (0..PARTITIONS).map(|index| (index, Place::default())).collect();
         let mut client = Client::default();
         client.positions.insert(0, 0);
+        let begin = |client: &mut Client| {
+            sessions.begin(now, Naming::Names, &client.request(), unchanged()).unwrap()
+        };
         for event in events {
             match event {
-                Event::Append(p, n) => places.get_mut(&p).unwrap().end += n,
+                Event::Append(p, n) => places.get_mut(&p).unwrap().changed().end += n,
                 Event::Trim(p) => {
-                    let place = places.get_mut(&p).unwrap();
+                    let place = places.get_mut(&p).unwrap().changed();
                     place.start = (place.start + 1).min(place.end);
                 }
-                Event::Break(p) => places.get_mut(&p).unwrap().broken = true,
+                Event::Break(p) => places.get_mut(&p).unwrap().changed().broken = true,
+                // A lease returns without any notification.
                 Event::Repair(p) => places.get_mut(&p).unwrap().broken = false,
                 Event::Want(p) => drop(client.positions.entry(p).or_insert(0)),
                 Event::Forget(p) => drop(client.positions.remove(&p)),
-                Event::Fetch(room) => {
-                    let (id, told) = fetch(&sessions, now, &places, &mut client, room);
+                Event::Fetch(_) | Event::Woken(_) => {
+                    let room = if let Event::Fetch(room) = event { room } else { usize::MAX };
+                    let mut asked = begin(&mut client);
+                    let mut found = read(&asked, &mut places, &client, room);
+                    if let Event::Woken(p) = event {
+                        places.get_mut(&p).unwrap().changed().end += 1;
+                        asked.take_changed().unwrap();
+                        found = read(&asked, &mut places, &client, room);
+                    }
+                    let (id, told) = sessions.finish(now, asked, found).unwrap();
                     client.apply(id, told);
                     let truth: BTreeMap<_, _> = client.positions.keys()
                         .map(|p| (*p, places[p].truth())).collect();
                     prop_assert_eq!(&client.known, &truth);
+                    for (p, position) in client.positions.iter().filter(|_| room == usize::MAX) {
+                        prop_assert!(places[p].broken || *position == places[p].end);
+                    }
+                }
+                Event::Overtaken(p) => {
+                    let asked = begin(&mut client);
+                    let found = read(&asked, &mut places, &client, 5);
+                    places.get_mut(&p).unwrap().changed().end += 1;
+                    let (id, told) = sessions.finish(now, asked, found).unwrap();
+                    client.apply(id, told);
+                }
+                Event::Throttled => {
+                    let asked = begin(&mut client);
+                    read(&asked, &mut places, &client, 5);
+                    client.apply(asked.session_id(), Vec::new());
                 }
                 Event::Lost(room) => {
-                    fetch(&sessions, now, &places, &mut client, room);
+                    let asked = begin(&mut client);
+                    let found = read(&asked, &mut places, &client, room);
+                    sessions.finish(now, asked, found).unwrap();
                     client.epoch = 0;
                 }
             }

@@ -5,10 +5,12 @@
 //! Not here: reading.
 
 use super::cache::{Cache, CacheLimits, Privilege};
-use super::session::{Found, Naming, Session, Wanted, wanted};
+use super::session::{Found, Naming, ReadConditions, Session, Wanted, wanted};
 use logd_proto::ErrorCode;
 use logd_proto::fetch::FetchRequest;
+use logd_replication::partition::ReadyQueue;
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -35,10 +37,30 @@ enum Part {
 pub struct Asked {
     /// What to read, in order.
     pub wanted: Vec<Wanted>,
+    /// Each read subscribes this queue first.
+    pub ready: Arc<ReadyQueue>,
     part: Part,
 }
 
 impl Asked {
+    /// Whether there is nothing to wait for. A session's idle partitions are not among `wanted`.
+    pub fn has_no_partitions(&self) -> bool {
+        self.wanted.is_empty() && !matches!(self.part, Part::Goes { .. })
+    }
+
+    /// Returns the tokens of the partitions that have changed, and adds those to `wanted`. The others keep their order.
+    ///
+    /// # Errors
+    /// If another request of the session has come meanwhile.
+    pub fn take_changed(&mut self) -> Result<BTreeSet<u64>, ErrorCode> {
+        let Part::Goes { epoch, session, .. } = &self.part else {
+            return Ok(self.ready.take());
+        };
+        let (wanted, changed) = session.lock().collect_ready(*epoch)?;
+        self.wanted = wanted;
+        Ok(changed)
+    }
+
     /// The session that the request goes on with.
     pub fn session_id(&self) -> i32 {
         match self.part {
@@ -90,6 +112,7 @@ impl Sessions {
         now: Instant,
         naming: Naming,
         request: &FetchRequest,
+        conditions: ReadConditions,
     ) -> Result<Asked, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
         if epoch == FIRST_EPOCH || epoch == NO_EPOCH {
@@ -99,6 +122,7 @@ impl Sessions {
             let opens = epoch == FIRST_EPOCH;
             return Ok(Asked {
                 wanted: wanted(request, naming),
+                ready: ReadyQueue::new(),
                 part: if opens {
                     Part::Opens(naming, privilege(request))
                 } else {
@@ -106,7 +130,7 @@ impl Sessions {
                 },
             });
         }
-        self.go_on(now, naming, request)
+        self.go_on(now, naming, request, conditions)
     }
 
     fn go_on(
@@ -114,24 +138,34 @@ impl Sessions {
         now: Instant,
         naming: Naming,
         request: &FetchRequest,
+        conditions: ReadConditions,
     ) -> Result<Asked, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
         let unknown = ErrorCode::FetchSessionIdNotFound;
         let session = self.cache.lock().get(id).cloned().ok_or(unknown)?;
-        let (wanted, size) = {
+        let (wanted, ready, size) = {
             let mut session = session.lock();
-            (session.advance(epoch, naming, request)?, session.len())
+            let wanted = session.advance(epoch, naming, request, (conditions, now))?;
+            (wanted, session.ready().clone(), session.len())
         };
         if size == 0 {
             self.cache.lock().remove(id);
             let part = Part::None;
-            return Ok(Asked { wanted, part });
+            return Ok(Asked {
+                wanted,
+                ready,
+                part,
+            });
         }
         if !self.cache.lock().touch(id, now, size) {
             return Err(unknown);
         }
         let part = Part::Goes { id, epoch, session };
-        Ok(Asked { wanted, part })
+        Ok(Asked {
+            wanted,
+            ready,
+            part,
+        })
     }
 
     /// Returns the session's number, and those results that go into the answer.

@@ -20,6 +20,7 @@ pub use remote::{PendingDownload, RemoteBatches, RemoteLog, RemoteRead, RemoteSt
 
 use super::lease::LeaderLease;
 use super::replica::{LocalReplica, LogOffsets};
+use super::subscribers::ReadyQueue;
 use crate::raft::ReadThreads;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -176,12 +177,26 @@ impl LogReader {
         })
     }
 
+    /// Puts `token` into the queue at the next change of this replica's offsets or role. Subscribe before the read.
+    pub fn subscribe(&self, queue: &Arc<ReadyQueue>, token: u64) {
+        self.replica.progress.subscribers.subscribe(queue, token);
+    }
+
+    /// The leader epoch, if [`Self::check_epoch`] would succeed without waiting for a majority.
+    pub fn confirmed_epoch(&self, found: i32) -> Option<i32> {
+        let current = self.replica.epoch_of(self.lease.confirmed_term()?);
+        fence(found, current).is_ok().then_some(current)
+    }
+
     /// Checks that we lead, in the epoch the client knows, and that nobody else can have been elected: a
     /// leader that was stopped or cut off for a while knows less than its successor has acknowledged.
     ///
     /// # Errors
     /// Fencing and leadership errors (KIP-320).
     pub async fn check_epoch(&self, found: i32) -> Result<(), ReadError> {
+        if self.confirmed_epoch(found).is_some() {
+            return Ok(());
+        }
         let leadership = self.replica.leadership();
         let current = leadership.epoch;
         fence(found, current)?;
@@ -268,6 +283,17 @@ impl LogReader {
             true => offsets.last_stable,
             false => offsets.high_watermark,
         };
+        if request.offset >= limit {
+            return Ok(ReadOutcome {
+                batches: RecordBatches::from_slices(Vec::new()),
+                bytes: 0,
+                more: false,
+                offsets,
+                by,
+                aborted: Vec::new(),
+                download: None,
+            });
+        }
         let read = RangeRead {
             offsets: request.offset..limit,
             max_bytes: request.max_bytes,

@@ -1,0 +1,145 @@
+//! Tells a reader of many partitions which of them have changed, so that it need not look at the others.
+//!
+//! A reader subscribes before each read. The next change of the replica's offsets or role, or its removal, puts the reader's
+//! token into its [`ReadyQueue`] and ends the subscription. A queue holds no reference to a replica.
+
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use tokio::sync::Notify;
+
+/// Subscriptions of dropped queues are removed when there are this many, or twice as many as the last removal left.
+const PRUNE_AT_MIN: usize = 8;
+
+static NEXT_QUEUE_ID: AtomicU64 = AtomicU64::new(0);
+
+/// The tokens of the partitions that have changed since their last read.
+#[derive(Debug)]
+pub struct ReadyQueue {
+    id: u64,
+    tokens: Mutex<BTreeSet<u64>>,
+    pushed: Notify,
+}
+
+impl ReadyQueue {
+    pub fn new() -> Arc<Self> {
+        Arc::new(Self {
+            id: NEXT_QUEUE_ID.fetch_add(1, Ordering::Relaxed),
+            tokens: Mutex::default(),
+            pushed: Notify::new(),
+        })
+    }
+
+    pub fn push(&self, token: u64) {
+        self.tokens.lock().insert(token);
+        self.pushed.notify_waiters();
+    }
+
+    pub fn take(&self) -> BTreeSet<u64> {
+        std::mem::take(&mut self.tokens.lock())
+    }
+
+    /// Waits until the queue has a token.
+    pub async fn wait(&self) {
+        loop {
+            let pushed = self.pushed.notified();
+            if !self.tokens.lock().is_empty() {
+                return;
+            }
+            pushed.await;
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Subscriptions {
+    /// By queue ID, so each queue has at most one token here.
+    by_queue: BTreeMap<u64, (Weak<ReadyQueue>, u64)>,
+    prune_at: usize,
+    is_closed: bool,
+}
+
+/// The readers that wait for one replica.
+#[derive(Debug, Default)]
+pub struct Subscribers(Mutex<Subscriptions>);
+
+impl Subscribers {
+    pub fn subscribe(&self, queue: &Arc<ReadyQueue>, token: u64) {
+        let mut all = self.0.lock();
+        if all.is_closed {
+            return queue.push(token);
+        }
+        if all.by_queue.len() >= all.prune_at.max(PRUNE_AT_MIN) {
+            all.by_queue
+                .retain(|_, (queue, _)| queue.strong_count() > 0);
+            all.prune_at = 2 * all.by_queue.len();
+        }
+        all.by_queue
+            .insert(queue.id, (Arc::downgrade(queue), token));
+    }
+
+    /// Call it after the change is visible to readers.
+    pub fn notify(&self) {
+        let subscribed = std::mem::take(&mut self.0.lock().by_queue);
+        for (queue, token) in subscribed.into_values() {
+            if let Some(queue) = queue.upgrade() {
+                queue.push(token);
+            }
+        }
+    }
+
+    /// A replica is closed when it leaves the registry. A reader that found it just before is then sent back at once.
+    pub fn set_closed(&self, is_closed: bool) {
+        self.0.lock().is_closed = is_closed;
+        self.notify();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::Registry;
+    use crate::partition::tests::{numbered, produce};
+
+    #[test]
+    fn readers_that_come_and_go_do_not_accumulate() {
+        let (subscribers, lasting) = (Subscribers::default(), ReadyQueue::new());
+        for token in 0..1_000 {
+            subscribers.subscribe(&ReadyQueue::new(), token);
+            subscribers.subscribe(&lasting, token);
+            assert!(subscribers.0.lock().by_queue.len() <= PRUNE_AT_MIN);
+        }
+        subscribers.notify();
+        assert_eq!(lasting.take(), [999].into());
+        subscribers.notify();
+        assert!(lasting.take().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_commit_a_trim_a_role_change_and_a_removal_each_reach_the_reader() {
+        let (registry, queue) = (Registry::default(), ReadyQueue::new());
+        let (_dir, partition) = crate::test_support::open().await;
+        registry.insert(partition.clone());
+        let subscribe = |token| partition.reader().subscribe(&queue, token);
+        let woken = async || {
+            queue.wait().await;
+            queue.take()
+        };
+        subscribe(1);
+        produce(&partition, numbered(9, 0)).await.unwrap();
+        assert_eq!(woken().await, [1].into());
+        subscribe(2);
+        partition.replica.move_log_start(1).await.unwrap();
+        assert_eq!(woken().await, [2].into());
+        subscribe(3);
+        let raft = partition.raft();
+        raft.role.resign(raft.role().term);
+        assert_eq!(woken().await, [3].into());
+        subscribe(4);
+        registry.remove(&partition.topic_id(), 0);
+        assert_eq!(woken().await, [4].into());
+        subscribe(5);
+        assert_eq!(queue.take(), [5].into());
+    }
+}
