@@ -59,8 +59,7 @@ impl LeadershipManager {
         let view = self.metadata.view();
         let is_alive = |node| self.liveness.is_alive(node);
         let claim = self.leaders.get(topic, index);
-        let claim = claim.filter(|claim| !claim.is_superseded(&view, topic, index));
-        claim.filter(|claim| is_alive(claim.node) && claim.may_be_led(&view, is_alive))
+        claim.filter(|claim| claim.is_live(&view, topic, index, is_alive))
     }
 
     /// The local replica can know of an election before its winner has announced itself. Only then does this wait: a

@@ -70,6 +70,19 @@ impl Claim {
         view.failovers.supersedes(topic, index, self.epoch())
     }
 
+    /// Whether this leadership has not ended, and its leader and a majority of the voters are alive.
+    pub fn is_live(
+        &self,
+        view: &ClusterState,
+        topic: &Uuid,
+        index: i32,
+        is_alive: impl Fn(i32) -> bool,
+    ) -> bool {
+        !self.is_superseded(view, topic, index)
+            && is_alive(self.node)
+            && self.may_be_led(view, is_alive)
+    }
+
     /// True if each of the brokers that should hold the partition keeps up with its leader.
     pub fn is_kept_by(&self, view: &ClusterState, nodes: &[i32]) -> bool {
         nodes.iter().all(|node| {
@@ -84,7 +97,7 @@ const NO_CHANGE: u64 = 1;
 
 #[derive(Debug)]
 struct ClaimMap {
-    claims: HashMap<Key, Claim>,
+    claims: HashMap<Key, Arc<Claim>>,
     /// The topics of the last metadata, and since when other topics have had claims.
     topics: HashSet<Uuid>,
     unknown_since: HashMap<Uuid, Instant>,
@@ -126,6 +139,11 @@ impl Default for LeaderTable {
 
 impl LeaderTable {
     pub fn get(&self, topic: &Uuid, index: i32) -> Option<Claim> {
+        self.get_shared(topic, index).map(Arc::unwrap_or_clone)
+    }
+
+    /// As [`Self::get`], without copying the claim.
+    pub fn get_shared(&self, topic: &Uuid, index: i32) -> Option<Arc<Claim>> {
         self.table.read().claims.get(&(*topic, index)).cloned()
     }
 
@@ -160,10 +178,10 @@ impl LeaderTable {
         let number = {
             let mut table = self.table.write();
             let known = table.claims.get(&(topic, index));
-            if known.is_some_and(|k| k.epoch() > claim.epoch() || *k == claim) {
+            if known.is_some_and(|k| k.epoch() > claim.epoch() || **k == claim) {
                 return;
             }
-            table.claims.insert((topic, index), claim);
+            table.claims.insert((topic, index), Arc::new(claim));
             table.last_change += 1;
             let number = table.last_change;
             table.changes.insert(number, (topic, index));
@@ -208,7 +226,7 @@ impl LeaderTable {
                 };
                 let known = table.claims.get(&key);
                 if known.is_none_or(|known| replaces(known, &claim)) {
-                    table.claims.insert(key, claim);
+                    table.claims.insert(key, Arc::new(claim));
                 }
             }
         }

@@ -1,5 +1,6 @@
 //! FindCoordinator: which broker owns a group, or a transactional id.
 
+use super::leaders::LeaderLookup;
 use super::level::admitted;
 use super::{Context, Services, errors};
 use logd_base::access::{Operation, Resource};
@@ -99,17 +100,13 @@ async fn locate(
             "the coordinator is not known yet".to_owned(),
         )
     };
-    let leadership = services.leadership_for_clients(&topic.id, index);
-    let leader = leadership
-        .and_then(|l| l.leader)
-        .filter(|_| {
-            services.may_be_led(
-                &topic.id,
-                index,
-                &services.cluster.liveness.unreachable_brokers(),
-            )
-        })
-        .ok_or_else(unavailable)?;
+    let (lookup, own) = (
+        LeaderLookup::new(services),
+        services.partitions.get(&topic.id, index),
+    );
+    let known = lookup.view.topic_by_id(&topic.id).ok_or_else(unavailable)?;
+    let leader = lookup.partition(known, index, own.as_ref()).leader();
+    let leader = leader.ok_or_else(unavailable)?;
     let state = services.cluster.view();
     let broker = state.brokers.get(&leader).ok_or_else(unavailable)?;
     let (host, port) =

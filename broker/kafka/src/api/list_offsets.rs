@@ -11,8 +11,8 @@ use logd_proto::messages::list_offsets_response::{
 };
 use logd_proto::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use logd_proto::{ErrorCode, message};
-use logd_replication::partition::{Partition, ReadError, TimeOffset, TimeQuery};
-use std::collections::HashSet;
+use logd_replication::partition::{LogOffsets, Partition, ReadError, TimeOffset, TimeQuery};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -53,31 +53,39 @@ pub async fn answer(
     context: Context,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
-    let mut seen = HashSet::new();
-    let wanted = request.topics.iter().flat_map(|t| {
-        t.partitions
-            .iter()
-            .map(|p| (t.name.clone(), p.partition_index))
-    });
-    let twice: HashSet<_> = wanted.filter(|key| !seen.insert(key.clone())).collect();
+    let twice = repeated_partitions(&request);
     let committed_only = request.isolation_level == READ_COMMITTED;
     let mut shown = services.question(&context, Operation::Describe, Kind::Topic);
-    let mut led = Vec::new();
+    // The results in the request's order, and the positions of those that may have to wait.
+    let (mut found, mut slow) = (Vec::new(), Vec::new());
+    let view = services.cluster.view();
     for topic in &request.topics {
-        let allowed = shown.check(&topic.name);
+        let replicas = shown.check(&topic.name).map(|()| {
+            view.topic(&topic.name)
+                .map(|known| services.partitions_of(known))
+        });
         for wanted in &topic.partitions {
-            let partition = match allowed {
-                Err(code) => Err(code),
-                Ok(()) if twice.contains(&(topic.name.clone(), wanted.partition_index)) => {
+            let partition = match &replicas {
+                Err(code) => Err(*code),
+                Ok(_) if twice.contains(&(topic.name.as_str(), wanted.partition_index)) => {
                     Err(ErrorCode::InvalidRequest)
                 }
-                Ok(()) => services.partition_by_name(&topic.name, wanted.partition_index),
+                Ok(None) => Err(ErrorCode::UnknownTopicOrPartition),
+                Ok(Some(replicas)) => replicas.get(wanted.partition_index),
             };
-            led.push(async move { check_led(partition?, wanted.current_leader_epoch).await });
+            found.push(partition.map(|partition| {
+                end_at_once(partition, wanted, committed_only).unwrap_or_else(|| {
+                    slow.push((found.len(), partition.clone(), wanted));
+                    NOTHING
+                })
+            }));
         }
     }
     // All at once: each may wait for a majority.
-    let led = join_all(led).await;
+    let checks = slow
+        .iter()
+        .map(|(_, partition, wanted)| check_led(partition, wanted.current_leader_epoch));
+    let led = join_all(checks.collect::<Vec<_>>()).await;
     // KIP-1075: the client's timeout, if it sends one.
     let wait = match u64::try_from(request.timeout_ms) {
         Ok(ms @ 1..) => Duration::from_millis(ms),
@@ -91,33 +99,27 @@ pub async fn answer(
         }
     };
     let (deadline, context) = (Instant::now() + wait.min(BUCKET_WAIT_MAX), &context);
-    let wanted = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let mut lookups = Vec::with_capacity(led.len());
-    for (wanted, partition) in wanted.zip(led) {
+    let mut lookups = Vec::with_capacity(slow.len());
+    for ((position, partition, wanted), led) in slow.into_iter().zip(led) {
         lookups.push(async move {
-            let partition = partition?;
-            let mut found = Box::pin(look_up(
-                &partition,
-                context,
-                wanted,
-                committed_only,
-                deadline,
-            ))
-            .await?;
-            // Mirrored batches have lower epochs than ours, and librdkafka orders positions by their epochs first.
-            let mirror = partition.mirror();
-            if mirror.is_mirroring()
-                || (mirror.phase().is_some() && found.offset < mirror.end_offset())
-            {
-                found.leader_epoch = -1;
-            }
-            Ok(found)
+            let found = async {
+                led?;
+                let found = Box::pin(look_up(
+                    &partition,
+                    context,
+                    wanted,
+                    committed_only,
+                    deadline,
+                ));
+                Ok(without_mirrored_epoch(&partition, found.await?))
+            };
+            (position, found.await)
         });
     }
-    let found: Vec<_> = stream::iter(lookups)
-        .buffered(CONCURRENT_LOOKUPS)
-        .collect()
-        .await;
+    let mut lookups = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS);
+    while let Some((position, result)) = lookups.next().await {
+        found[position] = result;
+    }
     let mut found = found.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
@@ -132,6 +134,59 @@ pub async fn answer(
         }));
     }
     message!(ListOffsetsResponse { topics })
+}
+
+/// The partitions that a request names more than once.
+fn repeated_partitions(request: &ListOffsetsRequest) -> HashSet<(&str, i32)> {
+    let mut by_topic = HashMap::<&str, Vec<i32>>::new();
+    for topic in &request.topics {
+        let indexes = topic.partitions.iter().map(|p| p.partition_index);
+        by_topic.entry(&topic.name).or_default().extend(indexes);
+    }
+    let mut repeated = HashSet::new();
+    for (name, mut indexes) in by_topic {
+        indexes.sort_unstable();
+        let pairs = indexes.windows(2).filter(|pair| pair[0] == pair[1]);
+        repeated.extend(pairs.map(|pair| (name, pair[0])));
+    }
+    repeated
+}
+
+/// The usual request, for the end of a partition whose leader is confirmed already. `None` for any other.
+fn end_at_once(
+    partition: &Partition,
+    wanted: &ListOffsetsPartition,
+    committed_only: bool,
+) -> Option<TimeOffset> {
+    if wanted.timestamp != LATEST {
+        return None;
+    }
+    let leader_epoch = partition
+        .reader()
+        .confirmed_epoch(wanted.current_leader_epoch)?;
+    let end = end_of(partition.offsets(), committed_only, leader_epoch);
+    Some(without_mirrored_epoch(partition, end))
+}
+
+fn end_of(offsets: LogOffsets, committed_only: bool, leader_epoch: i32) -> TimeOffset {
+    TimeOffset {
+        offset: if committed_only {
+            offsets.last_stable
+        } else {
+            offsets.high_watermark
+        },
+        timestamp: -1,
+        leader_epoch,
+    }
+}
+
+/// Mirrored batches have lower epochs than ours, and librdkafka orders positions by their epochs first.
+fn without_mirrored_epoch(partition: &Partition, mut found: TimeOffset) -> TimeOffset {
+    let mirror = partition.mirror();
+    if mirror.is_mirroring() || (mirror.phase().is_some() && found.offset < mirror.end_offset()) {
+        found.leader_epoch = -1;
+    }
+    found
 }
 
 fn respond(
@@ -156,10 +211,10 @@ fn respond(
     })
 }
 
-/// The partition, if this broker leads it in the epoch that the client knows.
-async fn check_led(partition: Arc<Partition>, epoch: i32) -> Result<Arc<Partition>, ErrorCode> {
+/// Checks that this broker leads the partition in the epoch that the client knows.
+async fn check_led(partition: &Partition, epoch: i32) -> Result<(), ErrorCode> {
     match partition.reader().check_epoch(epoch).await {
-        Ok(()) => Ok(partition),
+        Ok(()) => Ok(()),
         // A new leader that does not know yet what is committed: the client asks it again.
         Err(ReadError::NotLeader { .. }) if partition.outlook().leads => {
             Err(ErrorCode::OffsetNotAvailable)
@@ -178,13 +233,6 @@ async fn look_up(
     let code = |e: ReadError| errors::read(&e);
     let leader_epoch = partition.leadership().epoch;
     let offsets = partition.offsets();
-    let at = |offset| {
-        Ok(TimeOffset {
-            offset,
-            timestamp: -1,
-            leader_epoch,
-        })
-    };
     let since = |version| {
         if context.version >= version {
             Ok(())
@@ -193,8 +241,7 @@ async fn look_up(
         }
     };
     let query = match wanted.timestamp {
-        LATEST if committed_only => return at(offsets.last_stable),
-        LATEST => return at(offsets.high_watermark),
+        LATEST => return Ok(end_of(offsets, committed_only, leader_epoch)),
         EARLIEST => return Ok(with_epoch(partition, offsets.log_start)),
         EARLIEST_LOCAL => {
             since(EARLIEST_LOCAL_SINCE)?;

@@ -1,6 +1,7 @@
 //! Metadata: brokers, topics and leaders, with the addresses advertised for the listener that was
 //! asked.
 
+use super::leaders::LeaderLookup;
 use super::{Context, Services, errors, operations};
 use logd_base::access::{Operation, Resource};
 use logd_cluster::{ClusterState, CreateTopicError, NewTopic, Topic};
@@ -11,6 +12,7 @@ use logd_proto::messages::metadata_response::{
 };
 use logd_proto::messages::{MetadataRequest, MetadataResponse};
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
+use logd_replication::partition::TopicReplicas;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,33 +40,41 @@ pub async fn answer(
         None => true,
         Some(topics) => topics.is_empty() && context.version < NULL_MEANS_ALL,
     };
-    let away = services.cluster.liveness.unreachable_brokers();
-    let mut topics = Vec::new();
+    let (mut topics, mut missing) = (Vec::new(), Vec::new());
+    let lookup = LeaderLookup::new(&services);
     if all {
-        let state = services.cluster.view();
-        let shown = state.topics.values().filter(|t| {
+        let shown = lookup.view.topics.values().filter(|t| {
             let topic = Resource::topic(&t.name);
             services.may_see(&context, Operation::Describe, topic)
         });
-        topics.extend(shown.map(|t| describe(&services, t, &away)));
+        topics.extend(shown.map(|t| describe(&lookup, t)));
     } else {
-        let (mut answered, mut missing) = (HashSet::new(), Vec::new());
+        let mut answered = HashSet::new();
         for wanted in request.topics.iter().flatten() {
             let named = Named::by(wanted, context.version);
             // Once each, however often it is asked for.
             if answered.insert(named.clone()) {
-                let may_create = request.allow_auto_topic_creation;
-                match one(&services, &context, named, may_create, &away) {
+                match one(&lookup, &context, named, request.allow_auto_topic_creation) {
                     Found::Answer(topic) => topics.push(topic),
-                    Found::Missing(name) if services.reservation(&name).await.is_some() => {
-                        let code = ErrorCode::UnknownTopicOrPartition;
-                        topics.push(failed(Some(name), Uuid::ZERO, code));
-                    }
                     Found::Missing(name) => missing.push(name),
                 }
             }
         }
-        topics.extend(create(&services, &context, missing, &away).await);
+    }
+    let away = lookup.unreachable;
+    if !missing.is_empty() {
+        let mut new = Vec::new();
+        for name in missing {
+            match services.reservation(&name).await {
+                Some(_) => topics.push(failed(
+                    Some(name),
+                    Uuid::ZERO,
+                    ErrorCode::UnknownTopicOrPartition,
+                )),
+                None => new.push(name),
+            }
+        }
+        topics.extend(create(&services, &context, new).await);
     }
     let asked = request.include_topic_authorized_operations;
     for topic in topics.iter_mut().filter(|topic| topic.error_code == 0) {
@@ -168,15 +178,10 @@ enum Found {
     Missing(StrBytes),
 }
 
-fn one(
-    services: &Services,
-    context: &Context,
-    named: Named,
-    allow_create: bool,
-    away: &BTreeSet<i32>,
-) -> Found {
+fn one(lookup: &LeaderLookup<'_>, context: &Context, named: Named, allow_create: bool) -> Found {
+    let services = lookup.services;
     let name = match named {
-        Named::Id(id) => return Found::Answer(by_id(services, context, id, away)),
+        Named::Id(id) => return Found::Answer(by_id(lookup, context, id)),
         Named::Badly(name, id) => {
             return Found::Answer(failed(name, id, ErrorCode::InvalidRequest));
         }
@@ -186,9 +191,8 @@ fn one(
     if !services.may(context, Operation::Describe, Resource::topic(&name)) {
         return refused(name, ErrorCode::TopicAuthorizationFailed);
     }
-    let state = services.cluster.view();
-    if let Some(topic) = state.topic(&name) {
-        return Found::Answer(describe(services, topic, away));
+    if let Some(topic) = lookup.view.topic(&name) {
+        return Found::Answer(describe(lookup, topic));
     }
     let auto_create = allow_create && services.settings.snapshot().config.topics.auto_create;
     if !auto_create {
@@ -211,7 +215,6 @@ async fn create(
     services: &Services,
     context: &Context,
     names: Vec<StrBytes>,
-    away: &BTreeSet<i32>,
 ) -> Vec<MetadataResponseTopic> {
     let new = |name: &StrBytes| match services.readable_spec(name) {
         // A Metadata request for a coordinator's topic must not create it with other settings.
@@ -231,12 +234,12 @@ async fn create(
     // While nobody leads the metadata, this takes longer than any client waits.
     let created = tokio::time::timeout(AUTO_CREATE_DEADLINE, creating).await;
     let mut created = created.unwrap_or_default().into_iter();
-    let state = services.cluster.view();
+    let lookup = LeaderLookup::new(services);
     let answer = |name: StrBytes| {
         let code = match created.next() {
             // Two clients may ask at once; whoever lost the race finds the winner's topic.
-            Some(Ok(_) | Err(CreateTopicError::Exists(_))) => match state.topic(&name) {
-                Some(topic) => return describe(services, topic, away),
+            Some(Ok(_) | Err(CreateTopicError::Exists(_))) => match lookup.view.topic(&name) {
+                Some(topic) => return describe(&lookup, topic),
                 None => ErrorCode::LeaderNotAvailable,
             },
             None
@@ -258,18 +261,13 @@ pub(super) fn is_legal(name: &str) -> bool {
     !name.is_empty() && name.len() <= 249 && name != "." && name != ".." && name.chars().all(legal)
 }
 
-fn by_id(
-    services: &Services,
-    context: &Context,
-    id: Uuid,
-    away: &BTreeSet<i32>,
-) -> MetadataResponseTopic {
-    let state = services.cluster.view();
-    let Some(topic) = state.topic_by_id(&id) else {
+fn by_id(lookup: &LeaderLookup<'_>, context: &Context, id: Uuid) -> MetadataResponseTopic {
+    let services = lookup.services;
+    let Some(topic) = lookup.view.topic_by_id(&id) else {
         return failed(None, id, ErrorCode::UnknownTopicId);
     };
     match services.may(context, Operation::Describe, Resource::topic(&topic.name)) {
-        true => describe(services, topic, away),
+        true => describe(lookup, topic),
         false => failed(None, id, ErrorCode::TopicAuthorizationFailed),
     }
 }
@@ -283,9 +281,10 @@ fn failed(name: Option<StrBytes>, topic_id: Uuid, code: ErrorCode) -> MetadataRe
     })
 }
 
-fn describe(services: &Services, topic: &Topic, away: &BTreeSet<i32>) -> MetadataResponseTopic {
+fn describe(lookup: &LeaderLookup<'_>, topic: &Topic) -> MetadataResponseTopic {
+    let local = lookup.services.partitions.of_topic(&topic.id);
     let partitions = (0..topic.partitions.len() as i32)
-        .map(|i| partition(services, topic, i, away))
+        .map(|i| partition(lookup, topic, i, &local))
         .collect();
     message!(MetadataResponseTopic {
         name: Some(topic.name.as_str().into()),
@@ -297,19 +296,16 @@ fn describe(services: &Services, topic: &Topic, away: &BTreeSet<i32>) -> Metadat
 }
 
 pub(super) fn partition(
-    services: &Services,
+    lookup: &LeaderLookup<'_>,
     topic: &Topic,
     index: i32,
-    away: &BTreeSet<i32>,
+    local: &TopicReplicas,
 ) -> MetadataResponsePartition {
     let replicas = topic.replicas(index);
-    // A leader is named once it serves: a topic can be used the instant it is announced.
-    let leadership = services.leadership_for_clients(&topic.id, index);
-    // While leaders change, the next one is named: a client that is told of none asks again a
-    // second later.
-    let (leader, leader_epoch) =
-        leadership.map_or((None, -1), |l| l.announced(services.cluster.node_id()));
-    let leader = leader.filter(|_| services.may_be_led(&topic.id, index, away));
+    let known = lookup.partition(topic, index, local.get(index));
+    let (leader, leader_epoch) = lookup.announced(&known);
+    // Without a claim from the leader, only the leader itself is known to keep up.
+    let keeps_up = |node: &i32| leader == Some(*node) || lookup.is_in_sync(&known, *node);
     let code = if leader.is_some() {
         ErrorCode::None
     } else {
@@ -320,11 +316,11 @@ pub(super) fn partition(
         partition_index: index,
         leader_id: leader.unwrap_or(-1),
         leader_epoch,
-        isr_nodes: services.in_sync(&topic.id, index, &replicas, leader),
+        isr_nodes: replicas.iter().copied().filter(keeps_up).collect(),
         offline_replicas: replicas
             .iter()
             .copied()
-            .filter(|n| away.contains(n))
+            .filter(|n| lookup.unreachable.contains(n))
             .collect(),
         replica_nodes: replicas,
     })

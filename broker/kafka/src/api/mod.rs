@@ -19,6 +19,7 @@ mod fetch;
 mod find_coordinator;
 mod groups;
 mod leader_epoch;
+mod leaders;
 mod level;
 mod list_offsets;
 mod log_dirs;
@@ -63,7 +64,7 @@ use logd_proto::api::served::{ApiKey, Request, Response};
 use logd_proto::leader::{CurrentLeader, NodeEndpoint};
 use logd_proto::messages::ShareFetchResponse;
 use logd_proto::{ErrorCode, StrBytes, Uuid};
-use logd_replication::partition::{Leadership, Partition, Registry, TopicReplicas, epoch_of};
+use logd_replication::partition::{Partition, Registry, TopicReplicas};
 use logd_storage::Disk;
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -186,82 +187,6 @@ impl Services {
         let mut stopping = self.stopping.clone();
         // An error means that the node is gone, which is a stop too.
         async move { drop(stopping.wait_for(|stop| *stop).await) }
-    }
-
-    /// Who leads a partition, as far as this broker knows: from its own replica, or from what
-    /// leaders claim, whichever has the later epoch. A newly elected leader is named before it
-    /// serves: its clients wait there for a moment, which is quicker than looking elsewhere.
-    fn leadership(&self, topic: &Uuid, index: i32) -> Option<Leadership> {
-        let own = self.partitions.get(topic, index).map(|p| p.leadership());
-        let view = self.cluster.view();
-        let epochs_after = view.topic_by_id(topic).map_or(0, |t| t.epochs_after);
-        let claim = self.cluster.leaders.get(topic, index);
-        let claim = claim.map(|c| Leadership {
-            leader: Some(c.node),
-            expected: None,
-            term: c.term,
-            epoch: epoch_of(c.term, epochs_after),
-            serving: false,
-        });
-        match (own, claim) {
-            // An isolated leader keeps its role, so a later claim counts even against it.
-            (Some(own), Some(claim)) if own.serving && own.epoch >= claim.epoch => Some(own),
-            (Some(own), None) if own.serving => Some(own),
-            (Some(own), Some(claim)) if own.epoch > claim.epoch => Some(own),
-            (_, Some(claim)) => Some(claim),
-            // No leader has served yet. A topic is announced when it can be used.
-            (own, None) => own.map(|own| Leadership {
-                leader: None,
-                expected: None,
-                ..own
-            }),
-        }
-    }
-
-    /// As [`Services::leadership`], but a broker that has lost its majority does not name itself. Clients ask the
-    /// broker that they used last, so it names another replica, which leads by now or knows who does. It keeps the old
-    /// epoch, so that any newer answer wins.
-    fn leadership_for_clients(&self, topic: &Uuid, index: i32) -> Option<Leadership> {
-        let known = self.leadership(topic, index)?;
-        let own = self.partitions.get(topic, index);
-        let lost = own
-            .filter(|own| known.leader == Some(self.cluster.node_id()) && !own.lease().can_lead());
-        Some(lost.map_or(known, |own| {
-            Leadership {
-                leader: self
-                    .cluster
-                    .leadership
-                    .possible_successor(&own, std::time::SystemTime::now()),
-                expected: None,
-                serving: false,
-                ..known
-            }
-        }))
-    }
-
-    /// False if most voters of the partition's group are away, or a failover has ended the last known
-    /// leadership: then nobody leads it, whatever was last heard.
-    fn may_be_led(&self, topic: &Uuid, index: i32, away: &BTreeSet<i32>) -> bool {
-        let view = self.cluster.view();
-        if away.is_empty() && !view.failovers.is_open(topic, index) {
-            return true;
-        }
-        let claim = self.cluster.leaders.get(topic, index);
-        claim.is_none_or(|c| {
-            !c.is_superseded(&view, topic, index) && c.may_be_led(&view, |n| !away.contains(&n))
-        })
-    }
-
-    /// The replicas that keep up with `leader`, by the rule that the broker's health uses. If this
-    /// broker has no claim from that leader, only the leader itself is known to keep up.
-    fn in_sync(&self, topic: &Uuid, index: i32, replicas: &[i32], leader: Option<i32>) -> Vec<i32> {
-        let (view, claim) = (
-            self.cluster.view(),
-            self.cluster.leadership.live_claim(topic, index),
-        );
-        let kept_by = |node| claim.as_ref().is_some_and(|c| c.is_kept_by(&view, &[node]));
-        let keeps_up = |node: &i32| leader == Some(*node) || kept_by(*node);
-        replicas.iter().copied().filter(keeps_up).collect()
     }
 
     /// For a partition that this broker does not lead: who does, and how that broker is reached, so that

@@ -2,6 +2,7 @@
 //!
 //! A pure function of the topics' sizes decides what is on a page. The rest is as in Metadata.
 
+use super::leaders::LeaderLookup;
 use super::metadata::{self, is_legal};
 use super::{Context, Services, errors, operations};
 use logd_base::access::{Operation, Resource};
@@ -14,6 +15,7 @@ use logd_proto::messages::describe_topic_partitions_response::{
 };
 use logd_proto::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 use logd_proto::{ErrorCode, StrBytes, message};
+use logd_replication::partition::TopicReplicas;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -138,8 +140,11 @@ fn describe_topic(
     topic: &Topic,
     indexes: Range<usize>,
 ) -> DescribeTopicPartitionsResponseTopic {
-    let away = services.cluster.liveness.unreachable_brokers();
-    let partitions = indexes.map(|index| partition(services, topic, index as i32, &away));
+    let (lookup, replicas) = (
+        LeaderLookup::new(services),
+        services.partitions.of_topic(&topic.id),
+    );
+    let partitions = indexes.map(|index| partition(&lookup, topic, index as i32, &replicas));
     message!(DescribeTopicPartitionsResponseTopic {
         name: Some(topic.name.as_str().into()),
         topic_id: topic.id,
@@ -155,12 +160,12 @@ fn describe_topic(
 }
 
 fn partition(
-    services: &Services,
+    lookup: &LeaderLookup<'_>,
     topic: &Topic,
     index: i32,
-    away: &BTreeSet<i32>,
+    replicas: &TopicReplicas,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let known = metadata::partition(services, topic, index, away);
+    let known = metadata::partition(lookup, topic, index, replicas);
     message!(DescribeTopicPartitionsResponsePartition {
         error_code: known.error_code,
         partition_index: index,

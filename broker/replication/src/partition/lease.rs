@@ -1,7 +1,7 @@
 //! The leader's lease. Only a majority's responses to the broker's heartbeats renew it, so it does not depend on writes.
 
 use super::replica::LocalReplica;
-use crate::raft::DiskId;
+use crate::raft::{DiskId, Role};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,8 +65,20 @@ impl LeaderLease {
 
     /// Whether clients should stay at this replica: it leads or is about to, and its majority is at most late.
     pub fn can_lead(&self) -> bool {
-        let (me, role) = (self.replica.id, self.replica.raft.role());
-        let is_recent = |voter| voter == me || self.peers.was_granted_recently(voter);
+        self.can_lead_in(self.replica.raft.role(), |peer| {
+            self.peers.was_granted_recently(peer)
+        })
+    }
+
+    /// This replica's role, for a caller that reads the clock once for many replicas.
+    pub fn role_at(&self, now: tokio::time::Instant) -> Role {
+        self.replica.raft.role.role_at(now)
+    }
+
+    /// As [`Self::can_lead`], for a caller that has read the role and the peers' leases already.
+    pub fn can_lead_in(&self, role: Role, was_granted_recently: impl Fn(DiskId) -> bool) -> bool {
+        let me = self.replica.id;
+        let is_recent = |voter| voter == me || was_granted_recently(voter);
         [role.leader, role.expected].contains(&Some(me))
             && self.replica.raft.has_majority(is_recent)
     }

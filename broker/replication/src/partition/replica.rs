@@ -3,7 +3,7 @@
 use super::blockage::Blockages;
 use super::state::{CommitProgress, LOG_START, PartitionState};
 use crate::config::topic::TopicConfig;
-use crate::raft::{DiskId, Group, Proposal, ProposeError};
+use crate::raft::{DiskId, Group, Proposal, ProposeError, Role};
 use bytes::Bytes;
 use logd_storage::{Disk, Log};
 use parking_lot::RwLock;
@@ -25,6 +25,16 @@ pub struct Leadership {
 }
 
 impl Leadership {
+    pub fn of(role: Role, epochs_after: i32, node_of: impl Fn(DiskId) -> Option<i32>) -> Self {
+        Self {
+            leader: role.leader.and_then(&node_of),
+            expected: role.expected.and_then(&node_of),
+            term: role.term,
+            epoch: epoch_of(role.term, epochs_after),
+            serving: role.serving,
+        }
+    }
+
     /// The leader and the leader epoch that the broker `me` reports to clients.
     ///
     /// During a transfer the old leader names its successor, with the next epoch: a transfer always ends the term. With
@@ -92,14 +102,7 @@ impl LocalReplica {
     }
 
     pub fn leadership(&self) -> Leadership {
-        let role = self.raft.role();
-        Leadership {
-            leader: role.leader.and_then(&*self.node_of),
-            expected: role.expected.and_then(&*self.node_of),
-            term: role.term,
-            epoch: self.epoch_of(role.term),
-            serving: role.serving,
-        }
+        Leadership::of(self.raft.role(), self.epochs_after, &*self.node_of)
     }
 
     pub fn offsets(&self) -> LogOffsets {

@@ -109,6 +109,13 @@ struct Heartbeats {
     reachable: BTreeSet<DiskId>,
 }
 
+impl Heartbeats {
+    fn had_recent_lease(&self) -> bool {
+        self.acknowledged
+            .is_some_and(|at| at.elapsed() < HEARTBEAT_TIMEOUT + LATE_ACK_GRACE)
+    }
+}
+
 /// Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct FailureDetector {
@@ -317,8 +324,15 @@ impl FailureDetector {
 
     /// Whether the lease holds, or expired so recently that its renewal is probably just late.
     pub fn had_recent_lease_from(&self, disk: DiskId) -> bool {
-        let acknowledged = self.peers.read().get(&disk).and_then(|t| t.acknowledged);
-        acknowledged.is_some_and(|at| at.elapsed() < HEARTBEAT_TIMEOUT + LATE_ACK_GRACE)
+        let peers = self.peers.read();
+        peers.get(&disk).is_some_and(Heartbeats::had_recent_lease)
+    }
+
+    /// The peers for which [`Self::had_recent_lease_from`] holds.
+    pub fn recent_leases(&self) -> Vec<DiskId> {
+        let peers = self.peers.read();
+        let recent = peers.iter().filter(|(_, times)| times.had_recent_lease());
+        recent.map(|(disk, _)| *disk).collect()
     }
 }
 

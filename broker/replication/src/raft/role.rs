@@ -223,12 +223,16 @@ impl RoleCell {
     }
 
     pub fn role(&self) -> Role {
+        self.role_at(tokio::time::Instant::now())
+    }
+
+    pub fn role_at(&self, now: tokio::time::Instant) -> Role {
         let (term, leader) = *self.vote.lock();
         let abandoned = term <= self.abandoned.load(Ordering::Acquire);
         let leader = leader.filter(|_| !abandoned);
         let serving = leader == Some(self.me) && self.began.load(Ordering::Acquire) == term;
         let candidate = self.candidate.lock().filter(|_| !abandoned);
-        let candidate = candidate.filter(|c| c.term == term && c.since.elapsed() < HOPEFUL);
+        let candidate = candidate.filter(|c| c.term == term && now < c.since + HOPEFUL);
         let voted_for = candidate.map(|c| c.replica);
         Role {
             term,
