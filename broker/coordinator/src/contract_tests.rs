@@ -48,6 +48,16 @@ async fn check_healthy_leader(log: &dyn StateLog) {
         assert_eq!((newest.batches.len(), newest.next_offset), (1, end));
     }
 
+    let several: Vec<_> = (1..=3)
+        .map(|records| (batch(records, 9), WriteClass::UserData))
+        .collect();
+    let appended = log.append_all(epoch, several.clone()).await;
+    assert_eq!(appended, [Ok(end), Ok(end + 1), Ok(end + 3)]);
+    for (records, (bytes, _)) in (1..).zip(several) {
+        written.push((end, epoch, bytes.slice(HEADER_BYTES..)));
+        end += records;
+    }
+
     let (mut read, mut next) = (Vec::new(), 0);
     while next < end {
         let chunk = log.read(next).await.unwrap();

@@ -29,6 +29,9 @@ pub enum AppendError {
     Unknown,
 }
 
+/// One for each batch, in order.
+pub type AppendResults = Vec<Result<i64, AppendError>>;
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     #[error("this broker does not lead the partition")]
@@ -82,13 +85,24 @@ pub trait StateLog: Send + Sync + 'static {
         BATCH_BYTES_MAX
     }
 
-    /// Appends a batch in `epoch`, never in another. Returns its base offset once it is committed.
+    /// Appends batches in this order, in `epoch` and never in another, without waiting for each one's commit. Returns their
+    /// base offsets once all are committed or have failed. A refused batch does not stop the later ones; after any other
+    /// error, the results may end early.
+    fn append_all(
+        &self,
+        epoch: i32,
+        batches: Vec<(Bytes, WriteClass)>,
+    ) -> BoxFuture<'_, AppendResults>;
+
+    #[cfg(test)]
     fn append(
         &self,
         epoch: i32,
         batch: Bytes,
         class: WriteClass,
-    ) -> BoxFuture<'_, Result<i64, AppendError>>;
+    ) -> BoxFuture<'_, Result<i64, AppendError>> {
+        Box::pin(async move { self.append_all(epoch, vec![(batch, class)]).await[0] })
+    }
 
     /// Committed batches, beginning with the first that ends after `from`. Needs no leadership.
     fn read(&self, from: i64) -> BoxFuture<'_, Result<LogChunk, ReadError>>;

@@ -1,8 +1,8 @@
 //! [`StateLog`] over a real partition.
 
-use crate::log::{AppendError, BATCH_BYTES_MAX, LogChunk, ReadError, StateLog};
+use crate::log::{AppendError, AppendResults, BATCH_BYTES_MAX, LogChunk, ReadError, StateLog};
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::record_batch::BatchHeader;
@@ -11,9 +11,14 @@ use logd_replication::partition::{
 };
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The size of one read during a load.
 const READ_BYTES_MAX: usize = 1 << 20;
+
+/// A batch of user data can wait long for a saturated disk. After this, the later ones of an append are refused, so that
+/// their waits do not add up beyond its deadline.
+const PROPOSAL_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// How long a load waits for earlier appends to commit.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -110,21 +115,37 @@ impl StateLog for ReplicatedLog {
         configured.max(BATCH_BYTES_MAX)
     }
 
-    fn append(
+    fn append_all(
         &self,
         epoch: i32,
-        bytes: Bytes,
-        class: WriteClass,
-    ) -> BoxFuture<'_, Result<i64, AppendError>> {
+        batches: Vec<(Bytes, WriteClass)>,
+    ) -> BoxFuture<'_, AppendResults> {
         Box::pin(async move {
-            let header = BatchHeader::parse(&bytes).map_err(|_| AppendError::Refused)?;
-            let batch = ValidBatch { bytes, header };
-            let appended = self
-                .partition
-                .writer()
-                .append_in_epoch(epoch, batch, class)
-                .await;
-            appended.map_err(append_error)
+            let (writer, mut commits) = (self.partition.writer(), Vec::new());
+            let begun = Instant::now();
+            for (bytes, class) in batches {
+                let is_late = !commits.is_empty() && begun.elapsed() > PROPOSAL_WAIT_MAX;
+                let proposed = match BatchHeader::parse(&bytes) {
+                    Ok(_) if is_late && class == WriteClass::UserData => {
+                        Err(AppendError::Overloaded)
+                    }
+                    Ok(header) => {
+                        let batch = ValidBatch { bytes, header };
+                        writer
+                            .propose_in_epoch(epoch, batch, class)
+                            .await
+                            .map_err(append_error)
+                    }
+                    Err(_) => Err(AppendError::Refused),
+                };
+                let is_last =
+                    matches!(proposed, Err(AppendError::NotLeader | AppendError::Unknown));
+                commits.push(async move { proposed?.await.map_err(append_error) });
+                if is_last {
+                    break;
+                }
+            }
+            join_all(commits).await
         })
     }
 

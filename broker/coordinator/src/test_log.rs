@@ -1,5 +1,6 @@
 //! An in-memory [`StateLog`] with injectable faults, and a host with one partition.
 
+use crate::log::AppendResults;
 use crate::*;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -42,6 +43,7 @@ pub struct MemoryLog {
     pub epoch: AtomicI32,
     pub fault: Mutex<LogFault>,
     pub appends: AtomicUsize,
+    pub round_trips: AtomicUsize,
     pub load_delay: Mutex<Duration>,
     pub append_delay: Mutex<Duration>,
 }
@@ -130,16 +132,13 @@ impl StateLog for MemoryLog {
         })
     }
 
-    fn append(
+    fn append_all(
         &self,
         epoch: i32,
-        batch: Bytes,
-        class: WriteClass,
-    ) -> BoxFuture<'_, Result<i64, AppendError>> {
+        batches: Vec<(Bytes, WriteClass)>,
+    ) -> BoxFuture<'_, AppendResults> {
         let delay = *self.append_delay.lock();
-        Box::pin(async move {
-            self.appends.fetch_add(1, Ordering::SeqCst);
-            sleep(delay).await;
+        let append = move |(batch, class): (Bytes, WriteClass)| {
             if self.leased_epoch() != Some(epoch) {
                 return Err(AppendError::NotLeader);
             }
@@ -154,6 +153,12 @@ impl StateLog for MemoryLog {
                 LogFault::LoseAcks => Err(AppendError::Unknown),
                 _ => Ok(base_offset),
             }
+        };
+        Box::pin(async move {
+            self.appends.fetch_add(batches.len(), Ordering::SeqCst);
+            self.round_trips.fetch_add(1, Ordering::SeqCst);
+            sleep(delay).await;
+            batches.into_iter().map(append).collect()
         })
     }
 

@@ -189,6 +189,36 @@ async fn a_shard_that_panics_is_loaded_again_without_a_request() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn queued_batches_share_a_round_trip_unless_they_depend_on_each_other() {
+    for (on_refused_write, shares) in [
+        (RefusalPolicy::FailBatch, true),
+        (RefusalPolicy::FailAllPending, false),
+    ] {
+        let list = Fixture::new(ServiceSpec {
+            on_refused_write,
+            ..SPEC
+        });
+        list.push("loaded").await.unwrap();
+        list.log
+            .round_trips
+            .store(0, std::sync::atomic::Ordering::SeqCst);
+        // Writes of different classes cannot share a batch.
+        let mut pending = Vec::new();
+        for class in [WriteClass::UserData, WriteClass::Essential].repeat(16) {
+            pending.push(list.submit("a", class).await.unwrap());
+        }
+        for (offset, pending) in (1..).zip(pending) {
+            assert_eq!(pending.wait().await.unwrap().unwrap().offset, offset);
+        }
+        let round_trips = list
+            .log
+            .round_trips
+            .load(std::sync::atomic::Ordering::SeqCst);
+        assert_eq!(round_trips <= 3, shares, "{round_trips}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn writes_and_replay_report_the_same_positions() {
     let list = Fixture::new(SPEC);
     let mut written = join_all(["a", "b", "c"].map(|value| list.push(value))).await;

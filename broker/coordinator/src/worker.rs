@@ -1,11 +1,11 @@
 //! The task that owns the shard of one replica: it follows or waits, loads on election, and serves.
 //!
 //! Messages are handled in the order they were sent. Writes that queue up behind the in-flight
-//! append share the next one.
+//! append share the next one, which can have several batches.
 
 use crate::error::CoordinatorError;
 use crate::load::{LoadError, READ_RETRY, Replay, ShardSlot};
-use crate::log::{AppendError, Lease, ReadError, StateLog};
+use crate::log::{AppendError, AppendResults, Lease, ReadError, StateLog};
 use crate::shard::{LogPosition, MessageOf, Shard, ShardFactory, Write, WriteError};
 use crate::spec::{RefusalPolicy, ServiceSpec, StandbyPolicy};
 use crate::write_queue::pop_batch;
@@ -21,6 +21,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The messages handled in a row before writes are flushed.
 const BURST: usize = 256;
+
+/// Limits of one append. Each transactional write and each marker is a batch of its own.
+const APPEND_BATCHES_MAX: usize = 256;
+const APPEND_BYTES_MAX: usize = 1 << 20;
 
 /// Requests wait this long for a load, which spares most clients their retry back-off.
 const LOAD_GRACE: Duration = Duration::from_millis(200);
@@ -280,13 +284,19 @@ async fn while_following<T>(log: &dyn StateLog, work: impl Future<Output = T>) -
     }
 }
 
-type AppendOutcome<'a> = BoxFuture<'a, Result<i64, AppendError>>;
+type AppendOutcome<'a> = BoxFuture<'a, AppendResults>;
 
 type TokenOf<F> = <<F as ShardFactory>::Shard as Shard>::Token;
 
-struct InFlightAppend<'a, T> {
+struct InFlightBatch<T> {
     tokens: Vec<(T, i64)>,
     records: i64,
+    /// It is not appended. Its writes fail in their turn, because shards get outcomes in order.
+    is_too_large: bool,
+}
+
+struct InFlightAppend<'a, T> {
+    batches: Vec<InFlightBatch<T>>,
     outcome: AppendOutcome<'a>,
     deadline: Instant,
 }
@@ -391,38 +401,82 @@ impl<F: ShardFactory> ActiveShard<'_, '_, F> {
     /// Starts the next append if none is in flight. Writes are taken no earlier, so that the shard
     /// can merge changes to one key.
     fn flush(&mut self) {
+        if self.in_flight.is_some() {
+            return;
+        }
         let Lease { log, epoch } = self.lease;
-        while self.in_flight.is_none() {
-            self.queue.extend(self.shard.take_writes());
-            self.unflushed_messages = 0;
+        let batches_max = match self.worker.spec.on_refused_write {
+            RefusalPolicy::FailBatch => APPEND_BATCHES_MAX,
+            // A batch must not be proposed before it is certain that the previous one was accepted.
+            RefusalPolicy::FailAllPending => 1,
+        };
+        let (mut batches, mut contents, mut size) = (Vec::new(), Vec::new(), 0);
+        while batches.len() < batches_max && size < APPEND_BYTES_MAX {
+            if batches.is_empty() {
+                self.queue.extend(self.shard.take_writes());
+                self.unflushed_messages = 0;
+            }
             let now = (self.worker.clock)();
             let Some(batch) = pop_batch(&mut self.queue, now, log.batch_bytes_max()) else {
-                return;
+                break;
             };
+            let (tokens, records) = (batch.tokens, batch.records);
             match batch.bytes {
                 Ok(bytes) => {
-                    self.in_flight = Some(InFlightAppend {
-                        tokens: batch.tokens,
-                        records: batch.records,
-                        outcome: log.append(*epoch, bytes, batch.class),
-                        deadline: Instant::now() + APPEND_TIMEOUT,
+                    size += bytes.len();
+                    contents.push((bytes, batch.class));
+                    batches.push(InFlightBatch {
+                        tokens,
+                        records,
+                        is_too_large: false,
                     });
                 }
                 Err(why) => {
                     tracing::warn!(%why, "a coordinator's batch could not be built");
-                    self.fail_writes(batch.tokens, WriteError::TooLarge);
+                    if batches.is_empty() {
+                        self.fail_writes(tokens, WriteError::TooLarge);
+                    } else {
+                        batches.push(InFlightBatch {
+                            tokens,
+                            records,
+                            is_too_large: true,
+                        });
+                    }
                 }
             }
         }
+        self.in_flight = (!batches.is_empty()).then(|| InFlightAppend {
+            batches,
+            outcome: log.append_all(*epoch, contents),
+            deadline: Instant::now() + APPEND_TIMEOUT,
+        });
     }
 
-    fn complete_append(&mut self, outcome: Result<i64, AppendError>) -> Result<(), UnloadReason> {
-        let Some(InFlightAppend {
+    fn complete_append(&mut self, results: AppendResults) -> Result<(), UnloadReason> {
+        let mut results = results.into_iter();
+        for batch in self
+            .in_flight
+            .take()
+            .into_iter()
+            .flat_map(|append| append.batches)
+        {
+            match batch.is_too_large {
+                true => self.fail_writes(batch.tokens, WriteError::TooLarge),
+                false => {
+                    self.complete_batch(batch, results.next().unwrap_or(Err(AppendError::Unknown)))?
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn complete_batch(
+        &mut self,
+        InFlightBatch {
             tokens, records, ..
-        }) = self.in_flight.take()
-        else {
-            return Ok(());
-        };
+        }: InFlightBatch<TokenOf<F>>,
+        outcome: Result<i64, AppendError>,
+    ) -> Result<(), UnloadReason> {
         match outcome {
             Ok(base_offset) => {
                 match self.cursor.position() == Some(base_offset) {

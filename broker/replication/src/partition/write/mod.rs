@@ -48,6 +48,9 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 /// The longest wait for a saturated disk, and for the commit of a deferred batch or a marker.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Resolves to a proposed batch's base offset.
+type CommitFuture<'a> = BoxFuture<'a, Result<i64, AppendError>>;
+
 pub struct LogWriter {
     replica: Arc<LocalReplica>,
     lease: LeaderLease,
@@ -418,8 +421,21 @@ impl LogWriter {
         batch: ValidBatch,
         class: WriteClass,
     ) -> BoxFuture<'_, Result<i64, AppendError>> {
+        Box::pin(async move { self.propose_in_epoch(epoch, batch, class).await?.await })
+    }
+
+    /// The first half of [`Self::append_in_epoch`]. Batches that are proposed one after the other are committed in that order.
+    ///
+    /// # Errors
+    /// Those that are known before the proposal.
+    pub fn propose_in_epoch(
+        &self,
+        epoch: i32,
+        batch: ValidBatch,
+        class: WriteClass,
+    ) -> BoxFuture<'_, Result<CommitFuture<'_>, AppendError>> {
         Box::pin(async move {
-            let _waiting = self.activity.waiting_write(WriteStage::Proposed);
+            let waiting = self.activity.waiting_write(WriteStage::Proposed);
             let is_user_data = class == WriteClass::UserData;
             if is_user_data {
                 self.check_capacity(batch.bytes.len()).await?;
@@ -432,11 +448,15 @@ impl LogWriter {
             self.check_replicas(is_user_data)?;
             let pending = self.propose(batch.proposal(), term).await?;
             drop(lock);
-            let base_offset = pending.await.map_err(|e| self.append_error(e))?.base_offset;
-            if is_user_data {
-                self.wait_for_min_isr(base_offset).await?;
-            }
-            Ok(base_offset)
+            let committed = async move {
+                let _waiting = waiting;
+                let base_offset = pending.await.map_err(|e| self.append_error(e))?.base_offset;
+                if is_user_data {
+                    self.wait_for_min_isr(base_offset).await?;
+                }
+                Ok(base_offset)
+            };
+            Ok(committed.boxed())
         })
     }
 
