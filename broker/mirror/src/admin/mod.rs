@@ -8,7 +8,7 @@ mod verify;
 
 use crate::context::{MirrorContext, check_name, find_link};
 use crate::filter::LinkFilter;
-use crate::status::{cluster_status, local_status};
+use crate::status::{cluster_status, status_for_peer};
 use logd_cluster::{FeatureLevel, LinkOptions, MirrorCommand, MirrorLink, QueryError};
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::internal::mirror::mirror_server::Mirror;
@@ -205,7 +205,7 @@ impl Mirror for MirrorAdmin {
         }
         Ok(Response::new(match !request.local && has_links() {
             true => cluster_status(&context, &request.link).await,
-            false => local_status(&context, &request.link),
+            false => status_for_peer(&context, &request.link),
         }))
     }
 

@@ -12,7 +12,7 @@ pub const SHARE_DRAINING: &str =
     "has a backlog, which the share group must drain on the source before the promotion";
 
 /// Why a share group would not get its backlog here.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy)]
 pub enum ShareBacklog {
     NotStarted,
     /// Nothing shows whether the group has read those records here, or has skipped them.
@@ -49,31 +49,31 @@ impl<'a> GroupBacklog<'a> {
         below.collect()
     }
 
-    /// An offset whose next records only the source has.
-    pub async fn before_mirror(&self, source: &Source) -> Result<Option<&'a CommittedOffset>> {
+    /// The offsets whose next records only the source has.
+    pub async fn before_mirror(&self, source: &Source) -> Result<Vec<&'a CommittedOffset>> {
         let behind = self.below(|partition| Some(partition.start_offset));
         let name = |at: &CommittedOffset| (at.topic.clone(), at.partition);
         let partitions: Vec<_> = behind.iter().map(|(at, _)| name(at)).collect();
         let starts = source.offsets(&partitions, OffsetAt::Start).await?;
         let skips = behind
             .into_iter()
-            .find(|(at, start)| starts.get(&name(at)).is_none_or(|theirs| theirs < start));
-        Ok(skips.map(|(at, _)| at))
+            .filter(|(at, start)| starts.get(&name(at)).is_none_or(|theirs| theirs < start));
+        Ok(skips.map(|(at, _)| at).collect())
     }
 
-    /// A share group's start offset that has records after it, unless the group starts at or before it here.
+    /// A share group's start offsets that have records after them, unless the group starts at or before them here.
     pub async fn of_share_group(
         &self,
         local: &Source,
         group: &str,
-    ) -> Result<Option<(&'a CommittedOffset, ShareBacklog)>> {
+    ) -> Result<Vec<(&'a CommittedOffset, ShareBacklog)>> {
         let unread = self.below(|partition| {
             partition
                 .end_offset
                 .filter(|end| *end > partition.start_offset)
         });
         if unread.is_empty() {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         let admin = local.client.admin();
         let settings = Box::pin(admin.group_settings(group)).await?;
@@ -92,6 +92,6 @@ impl<'a> GroupBacklog<'a> {
                 None => (!starts_at_earliest).then_some((at, ShareBacklog::NotStarted)),
             }
         });
-        Ok(skipped.max_by_key(|(_, backlog)| *backlog))
+        Ok(skipped.collect())
     }
 }

@@ -14,7 +14,7 @@ use logd_client_core::{CommittedOffset, ErrorCode, TypedGroupListing, raw};
 use logd_cluster::{COPIED_OFFSET_EPOCH, ClusterState};
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::internal::mirror::{
-    Finding, FindingCause, GroupStatus, TopicState, TopicStatus,
+    Finding, FindingCause, FindingKind, GroupStatus, TopicState, TopicStatus,
 };
 use logd_proto::rpc::mirror_completeness::{OFFSET_CONFLICT, ObstacleKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -141,13 +141,20 @@ impl GroupReport {
         self.add_with_cause(kind, FindingCause::Other, at, why);
     }
 
+    /// Keeps one example.
     fn add_note(&mut self, at: &CommittedOffset, why: &str) {
-        let subject = format!("group {}", self.status.name);
-        self.findings
-            .push(finding(false, subject, describe_offset(at, why)));
+        if self
+            .findings
+            .iter()
+            .all(|known| known.kind() != FindingKind::Note)
+        {
+            let subject = format!("group {}", self.status.name);
+            self.findings
+                .push(finding(false, subject, describe_offset(at, why)));
+        }
     }
 
-    /// Keeps one example of each kind. A conflict blocks only its own topic, so each topic keeps one.
+    /// Keeps one example of each kind. A loss or a backlog blocks only its own topic, so each topic keeps one.
     fn add_with_cause(
         &mut self,
         kind: ObstacleKind,
@@ -159,9 +166,10 @@ impl GroupReport {
         let new = kind
             .typed_finding(format!("group {}", self.status.name), message)
             .with_cause(cause, &at.topic, Some(at.partition));
+        let is_per_topic = kind == ObstacleKind::Loss || why == SHARE_DRAINING;
         let is_alike = |known: &Finding| {
             (known.kind, known.cause) == (new.kind, new.cause)
-                && (cause != FindingCause::OffsetConflict || known.topic == new.topic)
+                && (!is_per_topic || known.topic == new.topic)
         };
         if !self.findings.iter().any(is_alike) {
             self.findings.push(new);
@@ -355,13 +363,13 @@ impl GroupCopier<'_> {
             offsets: &offsets,
             topics: &self.followed,
         };
-        if self.omits_old_records
-            && let Some(at) = backlog.before_mirror(self.source).await?
-        {
-            report.add(ObstacleKind::Loss, at, BEFORE_MIRROR);
+        if self.omits_old_records {
+            for at in backlog.before_mirror(self.source).await? {
+                report.add(ObstacleKind::Loss, at, BEFORE_MIRROR);
+            }
         }
         if self.source_groups.get(name).is_some_and(is_share_group) {
-            if let Some((at, backlog)) = backlog.of_share_group(&self.context.local, name).await? {
+            for (at, backlog) in backlog.of_share_group(&self.context.local, name).await? {
                 // A group that is at work on the source always has some backlog. Only a promotion makes that final.
                 match (self.purpose, report.status.is_active_on_source) {
                     (RoundPurpose::Background, true) => {
