@@ -51,10 +51,15 @@ impl SupervisedTask {
     }
 
     async fn run(&self, future: TaskFuture) {
+        // Inside the `select`, so that the task's state is dropped during the unwinding, as in a real panic.
+        let injected = async {
+            self.injected_panic.notified().await;
+            resume_unwind(Box::new("injected"));
+        };
         tokio::select! {
             biased;
             () = future => self.has_returned.store(true, Ordering::Relaxed),
-            () = self.injected_panic.notified() => resume_unwind(Box::new("injected")),
+            () = injected => {}
         }
     }
 }

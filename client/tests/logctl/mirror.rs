@@ -237,3 +237,29 @@ fn unread_records_before_the_links_start_are_a_loss_while_the_source_has_them() 
     run(&source, "topic trim orders --before 3 -p 0 --yes").code(0);
     run(&target, "mirror verify old").code(0);
 }
+
+#[test]
+fn a_loss_that_is_only_in_memory_survives_a_panic_of_the_mirroring_task() {
+    let (folder, _source, _) = brokers();
+    let target = Broker::with(&[
+        ("mirror.config_dir", folder.path().to_str().expect("UTF-8")),
+        ("node.feature_level_max", "14"),
+    ]);
+    run(&target, "mirror create old").code(0);
+    wait_for_end(&target, 3);
+    target.run_with(&["produce", "orders"], "x\n").code(1);
+    Ended::showing("refused writes", || run(&target, "mirror status old"));
+    let tasks = target.node.as_ref().expect("it runs").supervisor().tasks();
+    let task = tasks
+        .iter()
+        .find(|task| task.name == "mirroring")
+        .expect("the task");
+    task.inject_panic();
+    until("the task has restarted", || task.restarts() == 1);
+    until("the verification names the loss", || {
+        run(&target, "mirror verify old")
+            .code(1)
+            .err
+            .contains("refused")
+    });
+}
