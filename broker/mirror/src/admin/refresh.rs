@@ -197,6 +197,7 @@ impl StatusRefresh<'_> {
                     Some((_, mirror)) => mirror.state.fetches().then(|| {
                         ObstacleKind::Waiting
                             .typed_finding(format!("topic {name}"), "has just been added")
+                            .with_cause(FindingCause::Other, name, None)
                     }),
                 });
             }

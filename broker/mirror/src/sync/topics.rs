@@ -14,7 +14,7 @@ use logd_cluster::{
     ClusterState, LinkOptions, MirrorCommand, MirrorLink, MirrorState, MirrorTopic, NewPartitions,
     NewTopic, Topic, TopicId, TopicRecord,
 };
-use logd_proto::rpc::internal::mirror::{Finding, FindingKind};
+use logd_proto::rpc::internal::mirror::{Finding, FindingCause, FindingKind};
 use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use logd_service::now_ms;
 use std::time::Duration;
@@ -72,7 +72,7 @@ impl Absence {
             Self::Omitted(why) => finding(false, subject, why),
             Self::NameTaken => finding(true, subject, "not mirrored, because a topic of that name exists here; delete or exclude it"),
             Self::LinkStopped => ObstacleKind::Unknown.typed_finding(subject, "not mirrored, because the link adds no topics; resume the link, or exclude the topic"),
-            Self::Due => ObstacleKind::Waiting.typed_finding(subject, "not mirrored yet"),
+            Self::Due => ObstacleKind::Waiting.typed_finding(subject, "not mirrored yet").with_cause(FindingCause::Other, topic, None),
         })
     }
 }

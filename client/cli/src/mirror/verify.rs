@@ -17,7 +17,7 @@ use super::model::{self, Lag};
 use super::request::{SOURCE_TIMEOUT, Selection, fetch_status};
 use super::status;
 use crate::operator::Operator;
-use crate::retry::StepRetry;
+use crate::retry::{STALL_TIMEOUT, StepRetry};
 
 /// One call reads a whole partition on both sides.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -241,24 +241,33 @@ fn fails_verification(obstacle: &Obstacle, accepts_data_loss: bool) -> bool {
     }
 }
 
-/// The partitions whose open transaction made no progress in any refresh so far.
-#[derive(Default)]
-struct IdleTransactions(Option<HashSet<(String, Option<i32>)>>);
+fn is_new_topic(finding: &api::Finding) -> bool {
+    (finding.kind(), finding.cause()) == (api::FindingKind::Waiting, api::FindingCause::Other)
+        && !finding.topic.is_empty()
+        && finding.partition.is_none()
+}
 
-impl IdleTransactions {
-    /// Drops the findings about other partitions, because several jobs may never be between transactions at the same moment.
+/// What every refresh so far has waited for: partitions with an idle open transaction, and topics that are not mirrored yet.
+#[derive(Default)]
+struct Awaited(Option<HashSet<(String, Option<i32>)>>);
+
+impl Awaited {
+    /// Drops such findings if they began after the first refresh, because a busy source may never be without one.
     /// Returns whether the remaining ones are all that fails the verification.
     fn update(&mut self, status: &mut api::LinkStatus, accepts_data_loss: bool) -> bool {
-        let mut idle = HashSet::new();
+        let mut awaited = HashSet::new();
         status.findings.retain(|finding| {
             let name = (finding.topic.clone(), finding.partition);
-            finding.cause() != api::FindingCause::OpenTransaction
-                || (self.0.as_ref().is_none_or(|before| before.contains(&name))
-                    && idle.insert(name))
+            let is_temporary =
+                finding.cause() == api::FindingCause::OpenTransaction || is_new_topic(finding);
+            !is_temporary
+                || (self.0.as_ref().is_none_or(|before| {
+                    before.contains(&name) || before.contains(&(finding.topic.clone(), None))
+                }) && awaited.insert(name))
         });
         let mut failing = link_obstacles(status);
         failing.retain(|obstacle| fails_verification(obstacle, accepts_data_loss));
-        self.0.insert(idle).len() == failing.len() && !failing.is_empty()
+        self.0.insert(awaited).len() == failing.len() && !failing.is_empty()
     }
 }
 
@@ -269,17 +278,22 @@ pub async fn run(
 ) -> Result<Exit, Failure> {
     let selection = api::TopicSelection::from(options.selection);
     let (link, names) = (&selection.link, &selection.topics);
-    let (begun, mut transactions) = (Instant::now(), IdleTransactions::default());
+    let (begun, mut awaited) = (Instant::now(), Awaited::default());
     let (status, mut outcome) = loop {
         let (mut status, outcome) = refreshed_status(context, operator, &selection).await?;
-        if !transactions.update(&mut status, options.accept_data_loss)
-            || begun.elapsed() >= options.wait
-        {
+        let may_pass = awaited.update(&mut status, options.accept_data_loss);
+        // A link adds a topic within its sync interval, unless it cannot.
+        let (what, wait) = match status.findings.iter().any(is_new_topic) {
+            true => ("new topics to be mirrored", options.wait.min(STALL_TIMEOUT)),
+            false => (
+                "open transactions on the source, up to --wait",
+                options.wait,
+            ),
+        };
+        if !may_pass || begun.elapsed() >= wait {
             break (status, outcome);
         }
-        context
-            .out
-            .note("waiting for open transactions on the source, up to --wait");
+        context.out.note(&format!("waiting for {what}"));
         tokio::time::sleep(REFRESH_PAUSE).await;
     };
     let topics = &status.topics;
@@ -373,7 +387,7 @@ mod tests {
                 ..Default::default()
             }
         };
-        let mut idle = IdleTransactions::default();
+        let mut idle = Awaited::default();
         assert!(idle.update(&mut open_in(&[0, 1]), false));
         assert!(idle.update(&mut open_in(&[1, 2]), false));
         let mut last = open_in(&[0, 2]);
@@ -381,6 +395,35 @@ mod tests {
 
         let mut failing = open_in(&[0]);
         failing.errors.push("denied".into());
-        assert!(!IdleTransactions::default().update(&mut failing, false));
+        assert!(!Awaited::default().update(&mut failing, false));
+    }
+
+    #[test]
+    fn only_the_new_topics_of_the_first_refresh_are_awaited() {
+        let lacking = |topics: &[&str]| {
+            let absent = |topic: &&str| {
+                ObstacleKind::Waiting
+                    .typed_finding(format!("topic {topic}"), "absent")
+                    .with_cause(api::FindingCause::Other, topic, None)
+            };
+            api::LinkStatus {
+                findings: topics.iter().map(absent).collect(),
+                offsets_age_ms: Some(0),
+                ..Default::default()
+            }
+        };
+        let mut awaited = Awaited::default();
+        assert!(awaited.update(&mut lacking(&["a"]), false));
+        assert!(awaited.update(&mut lacking(&["a", "b"]), false));
+        let mut open = lacking(&[]);
+        let finding = ObstacleKind::Waiting.typed_finding("topic a", "open");
+        open.findings
+            .push(finding.with_cause(api::FindingCause::OpenTransaction, "a", Some(0)));
+        assert!(
+            awaited.update(&mut open, false),
+            "its transaction is awaited too"
+        );
+        let mut last = lacking(&["b", "c"]);
+        assert!(!awaited.update(&mut last, false) && last.findings.is_empty());
     }
 }
