@@ -3,13 +3,14 @@
 //! It first uploads what is waiting, so that success covers every record that was acknowledged at its start.
 
 use std::collections::HashSet;
+use std::time::{Duration, Instant};
 
 use indicatif::HumanBytes;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, escaped};
 use logctl_common::signals::Signals;
-use logd_proto::rpc::backup_completeness::UploadState;
+use logd_proto::rpc::backup_completeness::{Problem, ProblemKind, UploadState};
 use logd_proto::rpc::internal::backup as api;
 use logd_proto::topic_names::is_internal_topic;
 use serde::Serialize;
@@ -18,8 +19,10 @@ use tonic::Code;
 use super::now::upload;
 use super::{BUCKET_TIMEOUT, abridged, fetch_status, not_uploaded};
 use crate::interrupt::ends_all;
-use crate::operator::Operator;
-use crate::retry::StepRetry;
+use crate::operator::{Operator, Refused};
+use crate::retry::{STALL_TIMEOUT, StepRetry};
+
+const STATUS_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default, Serialize)]
 struct VerifiedTopic {
@@ -206,6 +209,34 @@ fn warn_of_omissions(context: &Context, status: &api::StatusResponse) {
     }
 }
 
+/// The problems of the `verified` partitions now. The verification has cleared the losses of objects that were put back.
+/// Uploads of later records may fail for a moment, so all problems but losses and restores get `wait` to end.
+async fn remaining_problems(
+    operator: &mut Operator,
+    retry: StepRetry,
+    topic: Option<&str>,
+    verified: &api::StatusResponse,
+    wait: Duration,
+) -> Result<Vec<String>, Refused> {
+    let name = |p: &api::PartitionStatus| (p.topic.clone(), p.partition);
+    let verified: HashSet<_> = verified.partitions.iter().map(name).collect();
+    let begun = Instant::now();
+    loop {
+        let mut now = retry
+            .run(async || fetch_status(operator, topic).await)
+            .await?;
+        // A partition that was created meanwhile may have no leader yet.
+        now.partitions.retain(|p| verified.contains(&name(p)));
+        let is_lasting =
+            |problem: &Problem| matches!(problem.kind, ProblemKind::Loss | ProblemKind::Restoring);
+        let found = problems(&now);
+        if found.is_empty() || now.problems().iter().any(is_lasting) || begun.elapsed() >= wait {
+            return Ok(found);
+        }
+        tokio::time::sleep(STATUS_PAUSE).await;
+    }
+}
+
 async fn verify(
     context: &Context,
     operator: &mut Operator,
@@ -257,22 +288,14 @@ async fn verify(
         verification.problems = verify_metadata(context, operator).await?;
     }
     if outcome.is_ok() && verification.problems.is_empty() {
-        // The verification has cleared the losses of objects that were put back.
-        match retry
-            .run(async || fetch_status(operator, topic).await)
-            .await
-        {
-            Ok(mut now) => {
-                // A partition that was created meanwhile may have no leader yet.
-                let verified: HashSet<_> = status
-                    .partitions
-                    .iter()
-                    .map(|p| (p.topic.clone(), p.partition))
-                    .collect();
-                now.partitions
-                    .retain(|p| verified.contains(&(p.topic.clone(), p.partition)));
-                verification.problems = problems(&now);
-            }
+        let is_intact = verification.topics.iter().all(|t| t.damaged.is_empty());
+        let wait = if is_intact {
+            context.timeout_or(STALL_TIMEOUT)
+        } else {
+            Duration::ZERO
+        };
+        match remaining_problems(operator, retry, topic, &status, wait).await {
+            Ok(problems) => verification.problems = problems,
             Err(refused) => outcome = Err(refused.into()),
         }
     }
