@@ -1,8 +1,8 @@
 //! Which partition a record goes to.
 //!
-//! Promise: a key goes where Kafka's Java client or librdkafka would put it, so clients can share a topic. Records
-//! without a key fill one partition's batch before they move on to the next: full batches are cheap. They pass over
-//! partitions without a leader.
+//! Promise: a key goes where Kafka's Java client, librdkafka or sarama would put it, so clients can share a topic.
+//! Records without a key fill one partition's batch before they move on to the next: full batches are cheap. They pass
+//! over partitions without a leader.
 //!
 //! Not here: a partition the caller chose.
 
@@ -33,6 +33,8 @@ pub enum KeyHash {
     Murmur2,
     /// librdkafka's default, `consistent_random`. An empty key counts as no key.
     Crc32,
+    /// The default of the Go client sarama, and librdkafka's `fnv1a_random`.
+    Fnv1a,
 }
 
 impl KeyHash {
@@ -42,9 +44,17 @@ impl KeyHash {
             KeyHash::Murmur2 => murmur2(key) & 0x7fff_ffff,
             KeyHash::Crc32 if key.is_empty() => return None,
             KeyHash::Crc32 => crc32fast::hash(key),
+            KeyHash::Fnv1a => fnv1a(key).cast_signed().unsigned_abs(),
         };
         (hash as usize).checked_rem(partitions)
     }
+}
+
+/// The 32-bit FNV-1a hash.
+fn fnv1a(data: &[u8]) -> u32 {
+    data.iter().fold(0x811c_9dc5, |hash, byte| {
+        (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
+    })
 }
 
 /// Austin Appleby's MurmurHash2 with the seed that Kafka's clients agreed on.
@@ -174,6 +184,13 @@ mod tests {
         let places: Vec<_> = (0..4).map(|_| next(&[0, 2])).collect();
         assert_eq!(places, [(0, false), (2, true), (0, false), (2, true)]);
         assert_eq!(next(&[]), (0, false), "the next one, if none has a leader");
+    }
+
+    #[test]
+    fn fnv1a_is_read_as_a_signed_number_as_in_sarama() {
+        // The hashes are 0xbf9cf968 and 0x811c9dc5, or -1,080,231,576 and -2,128,831,035.
+        assert_eq!(KeyHash::Fnv1a.partition(b"foobar", 1000), Some(576));
+        assert_eq!(KeyHash::Fnv1a.partition(b"", 1000), Some(35));
     }
 
     #[test]
