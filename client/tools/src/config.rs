@@ -16,10 +16,13 @@ use logd_properties::Entry;
 use crate::properties::{ClientProperties, SettingsError, configure};
 
 /// The defaults that decide where records go and which are read or committed. Tuning keeps this client's defaults.
-const JAVA_DEFAULTS: [(&str, &str); 2] = [
+const JAVA_DEFAULTS: [(&str, &str); 3] = [
     ("auto.offset.reset", "latest"),
+    // The interval is meant for this many records. A whole fetch could take longer, and would never be committed.
     ("max.poll.interval.ms", "300000"),
+    ("max.poll.records", "500"),
 ];
+const JAVA_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const LIBRDKAFKA_DEFAULTS: [(&str, &str); 2] = [
     ("partitioner", "consistent_random"),
     ("isolation.level", "read_committed"),
@@ -106,7 +109,8 @@ impl fmt::Debug for KafkaConfig {
 
 impl KafkaConfig {
     /// Takes the properties of a Java client. As there, a consumer by default commits every 5 seconds, resets to the
-    /// latest offset and must poll every 5 minutes. Blocks while it reads certificate files.
+    /// latest offset, gets at most 500 records from a poll and must poll every 5 minutes. Blocks while it reads
+    /// certificate files.
     ///
     /// # Errors
     /// Names the properties that are unknown or unsupported, or have such a value.
@@ -201,8 +205,9 @@ impl KafkaConfig {
                 .map(|text| text.trim_start_matches("ignoring ").to_owned())
                 .collect(),
         };
+        let request_timeout = unread.millis("request.timeout.ms");
         let mut config = KafkaConfig {
-            client: read_client(&mut unread).apply(client),
+            client: read_client(&mut unread, request_timeout).apply(client),
             producer: Setters::default(),
             transactions: Setters::default(),
             consumer: Setters::default(),
@@ -210,13 +215,13 @@ impl KafkaConfig {
             group_id: unread.text("group.id"),
             transactional_id: unread.text("transactional.id"),
         };
-        config.read_producer(&mut unread);
+        config.read_producer(&mut unread, request_timeout);
         config.read_fetching(&mut unread);
         config.read_group(&mut unread);
         unread.finish().map(|()| config)
     }
 
-    fn read_producer(&mut self, p: &mut UnreadProperties) {
+    fn read_producer(&mut self, p: &mut UnreadProperties, request_timeout: Option<Duration>) {
         type B = ProducerBuilder;
         let set = &mut self.producer;
         let acks = p.choice(
@@ -232,7 +237,8 @@ impl KafkaConfig {
         }
         set.add(B::acks, acks);
         set.add(B::idempotence, idempotence);
-        set.add(B::linger, p.millis("linger.ms"));
+        let linger = p.millis("linger.ms");
+        set.add(B::linger, linger);
         set.add(B::batch_bytes, p.number("batch.size"));
         set.add(B::max_record_bytes, p.number("max.request.size"));
         set.add(B::max_buffered_bytes, p.number("buffer.memory"));
@@ -245,12 +251,19 @@ impl KafkaConfig {
         let hashes = [
             ("consistent_random", KeyHash::Crc32),
             ("murmur2_random", KeyHash::Murmur2),
+            ("fnv1a_random", KeyHash::Fnv1a),
         ];
         set.add(B::key_hash, p.choice("partitioner", &hashes));
         let give_up_after = match p.millis("delivery.timeout.ms") {
             // librdkafka's value for no limit.
             Some(Duration::ZERO) => Duration::MAX,
-            timeout => timeout.unwrap_or(logd_client_core::raw::DELIVERY_TIMEOUT),
+            Some(timeout) => timeout,
+            // As in Java, the default grows so that a batch can linger and be sent once.
+            None => {
+                let request = request_timeout.unwrap_or(JAVA_REQUEST_TIMEOUT);
+                let attempt = linger.unwrap_or_default().saturating_add(request);
+                attempt.max(logd_client_core::raw::DELIVERY_TIMEOUT)
+            }
         };
         set.add(
             B::retry,
@@ -283,6 +296,10 @@ impl KafkaConfig {
             max_buffered_bytes,
             p.kibibytes("queued.max.messages.kbytes")
         );
+        let records = p.read("max.poll.records", "a whole number from 1 on", |text| {
+            text.parse::<usize>().ok().filter(|records| *records > 0)
+        });
+        set!(max_poll_records, records);
         set!(max_wait, p.millis("fetch.max.wait.ms"));
         set!(rack, p.text("client.rack"));
         let levels = [("read_committed", Some(())), ("read_uncommitted", None)];
@@ -345,7 +362,10 @@ impl KafkaConfig {
     }
 }
 
-fn read_client(p: &mut UnreadProperties) -> Setters<ClientBuilder> {
+fn read_client(
+    p: &mut UnreadProperties,
+    request_timeout: Option<Duration>,
+) -> Setters<ClientBuilder> {
     type B = ClientBuilder;
     let (mut set, usual) = (Setters::default(), RetryPolicy::default());
     set.add(B::client_id, p.text("client.id"));
@@ -353,7 +373,7 @@ fn read_client(p: &mut UnreadProperties) -> Setters<ClientBuilder> {
         B::connect_timeout,
         p.millis("socket.connection.setup.timeout.ms"),
     );
-    set.add(B::request_timeout, p.millis("request.timeout.ms"));
+    set.add(B::request_timeout, request_timeout);
     set.add(B::metadata_max_age, p.millis("metadata.max.age.ms"));
     set.add(
         B::unknown_topic_timeout,
@@ -454,7 +474,6 @@ impl UnreadProperties {
         let mut problems = self.problems;
         problems.extend(self.values.keys().map(|name| {
             let why = match name.as_str() {
-                "max.poll.records" => "pass it to next_batch_of instead",
                 "partition.assignment.strategy" => "it needs group.protocol=classic",
                 _ if name.starts_with("ssl.") || name.starts_with("sasl.") => {
                     "not supported, or not enabled by security.protocol"
@@ -502,9 +521,34 @@ mod tests {
             .group_consumer("g")
             .no_offset_reset()
             .auto_commit(Duration::from_secs(5))
+            .max_poll_records(500)
             .max_poll_interval(Duration::from_secs(60));
         assert_same(java.group_consumer(&client), member.clone());
         assert_same(librdkafka.group_consumer(&client), member.read_committed());
+    }
+
+    #[test]
+    fn max_poll_records_is_taken_from_the_properties() {
+        let config = KafkaConfig::from_java(pairs("max.poll.records=7")).unwrap();
+        let client = config.client().build();
+        let expected = client.consumer().on_out_of_range(OffsetAt::End);
+        assert_same(Ok(config.consumer(&client)), expected.max_poll_records(7));
+        assert!(KafkaConfig::from_java(pairs("max.poll.records=0")).is_err());
+    }
+
+    #[test]
+    fn the_default_delivery_timeout_covers_the_linger_time_and_one_request() {
+        for (text, seconds) in [
+            ("linger.ms=1000", 120),
+            ("linger.ms=300000", 330),
+            ("linger.ms=1000 request.timeout.ms=600000", 601),
+            ("request.timeout.ms=600000 delivery.timeout.ms=5000", 5),
+        ] {
+            let config = KafkaConfig::from_java(pairs(text)).unwrap();
+            let producer = config.producer(&config.client().build()).unwrap();
+            let expected = RetryPolicy::until(Duration::from_secs(seconds));
+            assert_same(Ok(producer.clone()), producer.retry(expected));
+        }
     }
 
     #[test]

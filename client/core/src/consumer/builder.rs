@@ -57,6 +57,13 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Sets how many records [`next_batch`](Consumer::next_batch) returns at most (`max.poll.records`); 0 counts as 1.
+    /// By default it returns all that one fetch had for a partition.
+    pub fn max_poll_records(mut self, records: usize) -> Self {
+        self.options.poll_records_max = records;
+        self
+    }
+
     /// Sets where to continue when the position is out of range (`auto.offset.reset`). The default is to return an
     /// error, like Kafka's `none`, because records were missed. With any policy, a truncated log is read on from the
     /// offset at which it was cut.

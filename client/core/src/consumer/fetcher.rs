@@ -10,11 +10,12 @@ use futures_util::Stream;
 use logd_proto::{ErrorCode, Uuid};
 use tokio::time::Instant;
 
+use super::backoff::{Backoff, WaitClock};
 use super::errands::{Done, Errand, Errands};
 use super::fetch::{Got, Trouble, Want, fetch};
 use super::memory::{FetchMemory, Reservation};
 use super::options::{FetchOptions, PartitionKey, Position, Positions, StartAt};
-use super::partition::{Backoff, FetchPosition, PartitionState};
+use super::partition::{FetchPosition, PartitionState};
 use super::seek::{Found, Sought, look_up};
 use super::stream::one_by_one;
 use super::validation::{EpochEnd, epoch_ends};
@@ -60,6 +61,7 @@ pub struct Consumer {
     followers_allowed_at: Instant,
     /// The last error that is being retried.
     trouble: Option<(PartitionKey, ConsumeError)>,
+    waited: WaitClock,
 }
 
 /// The requests for one broker.
@@ -92,6 +94,7 @@ impl Consumer {
             next_discovery: Instant::now(),
             followers_allowed_at: Instant::now(),
             trouble: None,
+            waited: WaitClock::default(),
         }
     }
 
@@ -180,7 +183,11 @@ impl Consumer {
         let Some(state) = self.partitions.get_mut(&key) else {
             return false;
         };
-        self.has_work |= std::mem::take(&mut state.is_paused);
+        let was_paused = std::mem::take(&mut state.is_paused);
+        self.has_work |= was_paused;
+        if let Some(backoff) = state.backoff.as_mut().filter(|_| was_paused) {
+            backoff.on_resume(self.waited.read());
+        }
         if state.has_records() && !self.ready.contains(&key) {
             self.ready.push_back(key);
         }
@@ -223,7 +230,7 @@ impl Consumer {
     }
 
     /// Returns the fetch error that is currently being retried, if any. [`next_batch`](Consumer::next_batch) returns
-    /// it when the client's retry policy is exhausted.
+    /// it when the client's retry policy is exhausted. The application's time between two calls does not count.
     pub fn trouble(&self) -> Option<&ConsumeError> {
         self.trouble.as_ref().map(|(_, error)| error)
     }
@@ -238,12 +245,12 @@ impl Consumer {
     /// Fails if a partition cannot be fetched after retries or its position is out of range or truncated. The next call
     /// continues with the other partitions.
     pub async fn next_batch(&mut self) -> Result<Vec<ConsumedRecord>, ConsumeError> {
-        self.next_batch_of(usize::MAX).await
+        self.next_batch_of(self.options.poll_records_max).await
     }
 
-    /// Like [`next_batch`](Consumer::next_batch), but returns at least one and at most `limit` records
-    /// (`max.poll.records`). The rest stay buffered for the next call and do not advance the
-    /// [`position`](Consumer::position).
+    /// Like [`next_batch`](Consumer::next_batch), but returns at least one and at most `limit` records,
+    /// whatever [`max_poll_records`](crate::ConsumerBuilder::max_poll_records) is. The rest stay buffered for the next
+    /// call and do not advance the [`position`](Consumer::position).
     ///
     /// # Cancel safety
     /// Cancel safe, like `next_batch`.
@@ -269,10 +276,15 @@ impl Consumer {
             self.send_requests(true);
             self.check_positions()?;
             let wake_at = self.next_attempt();
-            tokio::select! {
-                Some(done) = self.errands.next() => self.on_response(done)?,
-                () = self.memory.changed.notified(), if self.blocked_at.is_some() => {}
-                () = tokio::time::sleep_until(wake_at) => {}
+            let waiting = self.waited.run();
+            let done = tokio::select! {
+                Some(done) = self.errands.next() => Some(done),
+                () = self.memory.changed.notified(), if self.blocked_at.is_some() => None,
+                () = tokio::time::sleep_until(wake_at) => None,
+            };
+            drop(waiting);
+            if let Some(done) = done {
+                self.on_response(done)?;
             }
         }
     }
@@ -799,20 +811,16 @@ impl Consumer {
             true => retry.give_up_after.min(self.cluster.unknown_topic_timeout),
             false => retry.give_up_after,
         };
-        let backoff = state.backoff.get_or_insert(Backoff {
-            failing_since: now,
-            failures: 0,
-            until: now,
-        });
-        backoff.failures = backoff.failures.saturating_add(1);
-        backoff.until = now + retry.backoff(backoff.failures);
-        if error.is_retriable() && now.duration_since(backoff.failing_since) < timeout {
+        let waited = self.waited.read();
+        let backoff = state.backoff.get_or_insert(Backoff::new(now, waited));
+        let retried_for = backoff.on_failure(retry, now, waited);
+        if error.is_retriable() && retried_for < timeout {
             tracing::debug!(target: LOG_TARGET, %error, "will try again");
             self.trouble = Some((key.clone(), error));
             return Ok(());
         }
         // A later call gets the full retry time again.
-        (backoff.failing_since, backoff.failures) = (now, 0);
+        backoff.restart();
         Err(error)
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod fetch;
 pub(crate) mod group;
 pub(crate) mod share;
 
+mod backoff;
 mod builder;
 mod epochs;
 mod errands;

@@ -52,6 +52,8 @@ pub(crate) struct FetchOptions {
     pub bytes_max: i32,
     pub partition_bytes_max: i32,
     pub buffered_bytes_max: usize,
+    /// For polls that have no limit of their own.
+    pub poll_records_max: usize,
     pub reset: Option<OffsetAt>,
     pub committed_only: bool,
     pub rack: Option<Arc<str>>,
@@ -67,6 +69,7 @@ impl Default for FetchOptions {
             bytes_max: 16 << 20,
             partition_bytes_max: 1 << 20,
             buffered_bytes_max: 64 << 20,
+            poll_records_max: usize::MAX,
             reset: None,
             committed_only: false,
             rack: None,

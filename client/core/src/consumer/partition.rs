@@ -6,6 +6,7 @@ use std::sync::Arc;
 use logd_proto::Uuid;
 use tokio::time::Instant;
 
+use super::backoff::Backoff;
 use super::epochs::LeaderEpochs;
 use super::fetch::Taken;
 use super::memory::Reservation;
@@ -24,13 +25,6 @@ pub(super) enum FetchPosition {
     Unresolved(OffsetAt),
     /// Needs a seek.
     Missing,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Backoff {
-    pub failing_since: Instant,
-    pub failures: u32,
-    pub until: Instant,
 }
 
 /// A partition's part of one response.

@@ -92,8 +92,18 @@ impl GroupConsumerBuilder {
     /// Makes the member leave its group if the application does not poll for this long, and rejoin at the next poll
     /// (`max.poll.interval.ms`). By default there is no limit. [`PartitionStreams`](crate::PartitionStreams) need `None`,
     /// because they pause a partition by not polling.
+    ///
+    /// The application must finish each batch in this time, so also set
+    /// [`max_poll_records`](GroupConsumerBuilder::max_poll_records).
     pub fn max_poll_interval(mut self, interval: impl Into<Option<Duration>>) -> Self {
         self.config.max_poll_interval = interval.into().map(bounded);
+        self
+    }
+
+    /// Sets how many records [`next_batch`](GroupConsumer::next_batch) and [`next_event`](GroupConsumer::next_event)
+    /// return at most (`max.poll.records`); 0 counts as 1. By default they return all that one fetch had for a partition.
+    pub fn max_poll_records(mut self, records: usize) -> Self {
+        self.config.fetch.poll_records_max = records;
         self
     }
 

@@ -133,11 +133,13 @@ impl GroupConsumer {
     /// # Errors
     /// Fails if the coordinator rejects this member, an automatic commit fails, or a partition cannot be fetched.
     pub async fn next_batch(&mut self) -> Result<Vec<ConsumedRecord>, ConsumeError> {
-        self.next_batch_of(usize::MAX).await
+        let limit = self.membership.config.fetch.poll_records_max;
+        self.next_batch_of(limit).await
     }
 
-    /// Like [`next_batch`](GroupConsumer::next_batch), but returns at least one and at most `limit` records
-    /// (`max.poll.records`). The rest stay buffered for the next call and are not committed.
+    /// Like [`next_batch`](GroupConsumer::next_batch), but returns at least one and at most `limit` records,
+    /// whatever [`max_poll_records`](crate::GroupConsumerBuilder::max_poll_records) is. The rest stay buffered for the
+    /// next call and are not committed.
     ///
     /// # Cancel safety
     /// Cancel safe, like `next_batch`.
@@ -169,8 +171,9 @@ impl GroupConsumer {
                 .map(|(topic, index)| (topic.to_string(), *index))
                 .collect()
         };
+        let limit = self.membership.config.fetch.poll_records_max;
         loop {
-            return Ok(match self.release_and_step(Some(usize::MAX)).await? {
+            return Ok(match self.release_and_step(Some(limit)).await? {
                 Some(Change::Records(records)) => GroupEvent::Records(records),
                 Some(Change::Assigned(keys)) => GroupEvent::Assigned(named(keys)),
                 Some(Change::Revoked(keys)) => GroupEvent::Revoked(named(keys)),

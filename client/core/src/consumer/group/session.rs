@@ -40,7 +40,7 @@ pub(super) async fn run(membership: Arc<Membership>) -> ConsumeError {
             SessionEnd::Stalled => {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    "the application did not poll within rebalance_timeout or max_poll_interval; leaving the group until it does"
+                    "the application did not poll within rebalance_timeout or max_poll_interval; leaving the group until it does. Uncommitted records will be delivered again: lower max_poll_records, or raise the limit"
                 );
                 if let Err(error) = leave(&membership, &member_id).await {
                     tracing::debug!(target: LOG_TARGET, %error, "the session will expire instead");

@@ -7,7 +7,7 @@ use logd_proto::api::ApiKey;
 use super::world::{Part, World};
 use super::{A_WHILE, PATIENCE, insist, read, soon};
 use crate::error::{ConsumeError, MetadataError};
-use crate::{Client, Consumer, StartAt};
+use crate::{Client, Consumer, GroupEvent, OffsetAt, StartAt};
 
 const fn part(leader: i32, end: i64) -> Part {
     let leader = Some(leader);
@@ -88,6 +88,51 @@ async fn a_partition_without_a_leader_holds_up_no_other_and_is_told() {
             assert_eq!(read_past_errors(&mut consumer).await, 10);
         }
     }
+}
+
+#[tokio::test]
+async fn the_applications_time_between_polls_does_not_use_up_the_retry_deadline() {
+    let world = World::start(1, &[NOBODY]).await;
+    let client = world.client(PATIENCE * 2).await;
+    let mut consumer = reader(&client, &[StartAt::Offset(0)]);
+    for _ in 0..2 {
+        let lookups = world.count(1, ApiKey::Metadata);
+        soon(async {
+            while world.count(1, ApiKey::Metadata) < lookups + 3 {
+                let polled = tokio::time::timeout(A_WHILE, consumer.next_batch()).await;
+                assert!(polled.is_err(), "{polled:?}");
+            }
+        })
+        .await;
+        assert!(consumer.trouble().is_some());
+        tokio::time::pause();
+        tokio::time::advance(PATIENCE * 3).await;
+        tokio::time::resume();
+    }
+    world.set(0, part(1, 10));
+    assert_eq!(read(consumer.next_batch()).await.len(), 10);
+}
+
+#[tokio::test]
+async fn max_poll_records_limits_the_polls_without_a_limit_of_their_own() {
+    let world = World::start(1, &[part(1, 10)]).await;
+    let client = world.client(PATIENCE).await;
+    let mut consumer = client.consumer().max_poll_records(2).build();
+    consumer.assign("t", 0, StartAt::Start);
+    assert_eq!(read(consumer.next_batch()).await, [0, 1]);
+    assert_eq!(read(consumer.next_batch_of(3)).await, [2, 3, 4]);
+
+    let member = client.group_consumer("g").subscribe(["t"]);
+    let member = member.start_at(OffsetAt::Start).max_poll_records(2);
+    let mut member = soon(member.build()).await.unwrap();
+    assert_eq!(read(member.next_batch()).await, [0, 1]);
+    let event = soon(member.next_event()).await.unwrap();
+    assert!(
+        matches!(&event, GroupEvent::Records(records) if records.len() == 2),
+        "{event:?}"
+    );
+    soon(member.commit()).await.unwrap();
+    assert_eq!(world.now().committed[&("t".to_owned(), 0)], 4);
 }
 
 #[tokio::test]
