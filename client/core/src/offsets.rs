@@ -33,6 +33,8 @@ impl OffsetAt {
         match self {
             OffsetAt::Start => -2,
             OffsetAt::End => -1,
+            // Negative values have other meanings, such as the end of the log.
+            OffsetAt::Timestamp(..0) => 0,
             OffsetAt::Timestamp(at) => at,
         }
     }
@@ -160,4 +162,15 @@ pub(crate) async fn ask_leader<'a>(
         }));
     }
     Ok(answers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_before_1970_is_not_sent_as_a_special_value() {
+        let sent = [-3_600_000, -1, 0, 7].map(|at| OffsetAt::Timestamp(at).timestamp());
+        assert_eq!(sent, [0, 0, 0, 7]);
+    }
 }

@@ -75,6 +75,7 @@ impl Before {
     fn within(self, start: i64, end: i64, at_time: Option<i64>) -> Result<i64, String> {
         match self {
             Before::Offset(offset) if offset > end => {
+                times::check_offset(offset, end)?;
                 Err(format!("offset {offset} is beyond the end offset, {end}"))
             }
             Before::Offset(offset) => Ok(offset.max(start)),

@@ -47,8 +47,16 @@ impl Destination {
         }
         let at = times::read(text, now);
         at.map(Destination::Time).map_err(|why| {
-            format!("expected start, end, an offset, +N or -N records from where the group is, or a time: {why}")
+            format!("expected start, end, an offset, +N or -N offsets from where the group is, or a time: {why}")
         })
+    }
+
+    /// Refuses a Unix time that was read as an offset, given the end offsets of the selected partitions.
+    pub fn check(self, ends: impl IntoIterator<Item = i64>) -> Result<(), String> {
+        match (self, ends.into_iter().min()) {
+            (Destination::At(offset), Some(end)) => times::check_offset(offset, end),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -2,7 +2,8 @@
 //! `@SECONDS`.
 //!
 //! Promise: a time without a zone is one of this machine's zone, and is said back with it ([`shown`]). A time that
-//! does not exist, because clocks skip it in spring, is an error; one that exists twice means the earlier.
+//! does not exist, because clocks skip it in spring, is an error; one that exists twice means the earlier. A time
+//! before 1970 means the start of that year, because Kafka gives negative timestamps other meanings.
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::{AmbiguousOffset, TimeZone};
@@ -11,6 +12,11 @@ use jiff::{Span, Timestamp, Zoned};
 /// `@` and a number: seconds below this, as `date +%s` prints them, and milliseconds from it on. As seconds it is
 /// the year 5138, as milliseconds March 1973.
 const MILLISECONDS_FROM: i64 = 100_000_000_000;
+
+/// As milliseconds this is the year 5138, so larger numbers have a finer unit.
+const MICROSECONDS_FROM: i64 = 1000 * MILLISECONDS_FROM;
+
+const YEAR_MS: i64 = 365 * 24 * 60 * 60 * 1000;
 
 const EXPECTED: &str = "expected a time such as -1h, '10 minutes ago', 2026-12-17, '2026-12-17 10:00', \
                         2026-12-17T10:00:00Z or @SECONDS since 1970";
@@ -22,13 +28,22 @@ pub fn milliseconds(text: &str) -> Result<i64, String> {
 
 /// As [`milliseconds`], at a given moment in a given zone.
 pub fn read(text: &str, now: &Zoned) -> Result<i64, String> {
-    let text = text.trim();
+    parse(text.trim(), now).map(|at| at.max(0))
+}
+
+fn parse(text: &str, now: &Zoned) -> Result<i64, String> {
+    if text.eq_ignore_ascii_case("now") {
+        return Ok(now.timestamp().as_millisecond());
+    }
     let seconds = text.strip_prefix('@');
     if let Some(Ok(number)) = seconds.map(str::parse::<i64>) {
         return match number {
             ..0 => Err(EXPECTED.to_owned()),
             0..MILLISECONDS_FROM => Ok(number * 1000),
-            _ => Ok(number),
+            MILLISECONDS_FROM..MICROSECONDS_FROM => Ok(number),
+            _ => Err(format!(
+                "{text} is too large: write seconds or milliseconds since 1970"
+            )),
         };
     }
     let text = seconds.unwrap_or(text);
@@ -42,7 +57,38 @@ pub fn read(text: &str, now: &Zoned) -> Result<i64, String> {
         true => format!("{text:?} may be a day or a month first: write 2026-12-17 or 17.12.2026"),
         false => EXPECTED.to_owned(),
     })?;
+    if local.year() < 1000 && !text.contains(&format!("{:04}", local.year())) {
+        return Err(format!(
+            "{text:?} needs a year of four digits, as in 2026-12-17 or 17.12.2026"
+        ));
+    }
     in_zone(local, now.time_zone())
+}
+
+/// Refuses an offset that is far beyond a partition's `end` and looks like a Unix time, which other tools take without
+/// an `@`.
+pub fn check_offset(offset: i64, end: i64) -> Result<(), String> {
+    let now = Timestamp::now().as_millisecond();
+    match unix_time(offset, now).filter(|_| offset / 2 > end) {
+        Some(at) => Err(format!(
+            "offset {offset} is far beyond the end offset, {end}, and looks like a Unix time; for {}, write @{}",
+            shown_in(at, &TimeZone::UTC),
+            if at / 1000 == offset { offset } else { at }
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The number in milliseconds, if in any usual unit it is a time within the last ten years or the next one.
+fn unix_time(number: i64, now: i64) -> Option<i64> {
+    let readings = [
+        number.saturating_mul(1000),
+        number,
+        number / 1000,
+        number / 1_000_000,
+    ];
+    let plausible = now - 10 * YEAR_MS..now + YEAR_MS;
+    readings.into_iter().find(|at| plausible.contains(at))
 }
 
 /// So long before now, if the text is a span of time.
@@ -64,7 +110,6 @@ fn ago(text: &str, now: &Zoned) -> Result<Option<i64>, String> {
 fn local(text: &str, now: &Zoned) -> Option<DateTime> {
     let today = now.date();
     match text.to_ascii_lowercase().as_str() {
-        "now" => return Some(now.datetime()),
         "today" => return Some(today.to_datetime(Time::midnight())),
         "yesterday" => return Some(today.yesterday().ok()?.to_datetime(Time::midnight())),
         _ => {}
@@ -173,6 +218,9 @@ mod tests {
             ("@1797503400", "2026-12-17 11:30:00+01:00"),
             ("@1797503400000", "2026-12-17 11:30:00+01:00"),
             ("@0", "1970-01-01 01:00:00+01:00"),
+            ("1970-01-01", "1970-01-01 01:00:00+01:00"),
+            ("0001-01-01T00:00:00Z", "1970-01-01 01:00:00+01:00"),
+            ("100 years ago", "1970-01-01 01:00:00+01:00"),
             // In summer the zone has another offset.
             ("2026-07-01", "2026-07-01 00:00:00+02:00"),
         ] {
@@ -193,6 +241,9 @@ mod tests {
             "1e3",
             "-5",
             "42",
+            "17.12.26",
+            "17.12.26 10:00",
+            "26-12-17 10:00",
         ] {
             assert!(
                 refused(text).contains("2026-12-17"),
@@ -200,6 +251,7 @@ mod tests {
                 refused(text)
             );
         }
+        assert!(refused("@1797503400000000").contains("milliseconds"));
         assert!(refused("1h").contains("-1h"));
         assert!(refused("12/17/2026").contains("17.12.2026"));
     }
@@ -212,6 +264,26 @@ mod tests {
             "{skipped}"
         );
         assert_eq!(seen("2026-10-25 02:30"), "2026-10-25 02:30:00+02:00");
+        let later: Zoned = "2026-10-25T02:30:00+01:00[Europe/Berlin]".parse().unwrap();
+        assert_eq!(read("now", &later), Ok(later.timestamp().as_millisecond()));
+    }
+
+    #[test]
+    fn a_unix_time_is_recognized_in_every_unit() {
+        let (at, now) = (1_797_503_400_000, now().timestamp().as_millisecond());
+        for number in [at / 1000, at, at * 1000, at * 1_000_000] {
+            assert_eq!(unix_time(number, now), Some(at), "{number}");
+        }
+        for number in [0, 20_000_000, 999_999_999, 999_999_999_999, i64::MAX] {
+            assert_eq!(unix_time(number, now), None, "{number}");
+        }
+        let seconds = Timestamp::now().as_second();
+        assert!(
+            check_offset(seconds, 100)
+                .unwrap_err()
+                .ends_with(&format!("@{seconds}"))
+        );
+        assert_eq!(check_offset(seconds, seconds - 5), Ok(()), "a long log");
     }
 
     #[test]

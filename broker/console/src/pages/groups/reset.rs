@@ -147,7 +147,7 @@ async fn plan(
     let (destination, partitions) = (form.destination()?, form.partitions(topics, committed)?);
     let admin = viewer.client().admin();
     let (timed, time) = match destination {
-        Destination::Time(at) => (&partitions[..], at.max(0)),
+        Destination::Time(at) => (&partitions[..], at),
         _ => (&[][..], 0),
     };
     // The end comes first, so that a record that arrives in between is not skipped.
@@ -170,6 +170,8 @@ async fn plan(
         }
     }
     let [ends, starts, times] = found;
+    let checked = destination.check(ends.values().copied());
+    checked.map_err(|error| format!("“{}” is not a position: {error}.", form.to))?;
     let rows = partitions.iter().map(|key| {
         let log = starts.get(key).zip(ends.get(key));
         let log = log.map(|(&start, &end)| Log {

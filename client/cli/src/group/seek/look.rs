@@ -112,6 +112,10 @@ pub async fn rows(
     let there: Vec<(String, i32)> = there.filter(|key| meant.contains(key)).collect();
     // The end comes first: a record that arrives in between is then not skipped.
     let ends = offsets(admin, &there, OffsetAt::End).await?;
+    if let Target::Alike(destination) = target {
+        let checked = destination.check(ends.values().copied());
+        checked.map_err(Failure::usage)?;
+    }
     let starts = offsets(admin, &there, OffsetAt::Start).await?;
     let since = match target {
         Target::Alike(Destination::Time(at)) => {

@@ -31,7 +31,7 @@ pub struct Options {
     /// Consumer group id
     group: String,
     /// New position: start, end, an offset, +N or -N to shift the committed offset, or a time such as -1h,
-    /// 2026-12-17 or '2026-12-17 10:00'
+    /// 2026-12-17, '2026-12-17 10:00' or @UNIX_TIME
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     #[arg(required_unless_present_any = ["to_group", "to_file", "export", "to_earliest", "to_latest"])]
     #[arg(conflicts_with_all = ["to_group", "to_file"])]
