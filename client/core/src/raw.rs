@@ -7,9 +7,13 @@ use logd_proto::api::served::ApiKey;
 use logd_proto::messages::{MetadataResponse, RequestResponsePair};
 
 use crate::connection::Connection;
-use crate::error::{AdminError, LoginError, RequestError};
-use crate::{Acl, Admin, Client, ClientBuilder, CommittedOffset, Login, Quota, RetryPolicy};
+use crate::error::{AdminError, ConsumeError, LoginError, RequestError};
+use crate::{
+    Acl, Admin, Client, ClientBuilder, CommittedOffset, Consumer, GroupConsumer, KeyHash, Login,
+    OffsetAt, OffsetFound, Quota, RetryPolicy,
+};
 
+pub use crate::consumer::transactions::TransactionTracker;
 pub use crate::producer::DELIVERY_TIMEOUT;
 
 /// The metadata of some topics, or of all, from any broker. It also refreshes the client's cache.
@@ -58,6 +62,34 @@ pub async fn describe_quotas(
 /// The policy that [`ClientBuilder::retry`] has set.
 pub fn retry_policy(builder: &ClientBuilder) -> RetryPolicy {
     builder.retry
+}
+
+/// The partition that a producer chooses for a key; `None` if it treats the key as null.
+pub fn partition_of(hash: KeyHash, key: &[u8], partitions: usize) -> Option<i32> {
+    i32::try_from(hash.partition(key, partitions)?).ok()
+}
+
+/// The transactions that a consumer has fetched since the first call.
+pub fn transactions(consumer: &mut Consumer) -> &TransactionTracker {
+    consumer.transactions.get_or_insert_default()
+}
+
+/// Like [`transactions`], for a member of a group.
+pub fn member_transactions(member: &mut GroupConsumer) -> &TransactionTracker {
+    transactions(&mut member.fetcher)
+}
+
+/// The offsets at which the partitions end for `read_committed` consumers.
+///
+/// # Errors
+/// If a partition does not exist or has no leader.
+pub async fn last_stable_offsets(
+    admin: &Admin,
+    partitions: &[(String, i32)],
+) -> Result<Vec<OffsetFound>, ConsumeError> {
+    let wanted = partitions.iter().cloned();
+    let wanted = Vec::from_iter(wanted.map(|(topic, index)| (topic, index, OffsetAt::End)));
+    crate::offsets::look_up(&admin.cluster, &wanted, true).await
 }
 
 /// The SASL user of this client.

@@ -105,6 +105,41 @@ fn records_and_offsets_are_committed_together_or_not_at_all() {
 }
 
 #[test]
+fn a_dump_warns_of_uncommitted_records_and_counts_leave_out_markers() {
+    let broker = Broker::start();
+    broker.run(&["topic", "create", "pay"]).code(0);
+    let run = |line: &str| broker.run(&Vec::from_iter(line.split(' ')));
+    let warning = "hint: pass --committed";
+    wait_for(async {
+        let client = client(&broker).await;
+        let producer = client.producer().transactional("till").timeout(PATIENCE);
+        let mut producer = producer.build().await.expect("a producer");
+        for value in ["first", "second"] {
+            let transaction = producer.begin().await.expect("a transaction");
+            send(&transaction, "pay", value).await;
+            transaction.commit().await.expect("it is committed");
+        }
+        assert_eq!(committed(&broker, "pay"), ["first", "second"]);
+        run("consume pay -e").code(0).err("read 2 records\n");
+        run("tail pay -e -n1").code(0).out("second\n");
+
+        let transaction = producer.begin().await.expect("a transaction");
+        send(&transaction, "pay", "third").await;
+        run("consume pay -e -o json").code(0).says(warning);
+        run("consume pay --committed --offset -1 -n1")
+            .code(0)
+            .out("second\n");
+        transaction.abort().await.expect("it is aborted");
+    });
+    run("consume pay -e --committed")
+        .code(0)
+        .err("read 2 records\n");
+    run("consume pay -e -o json").code(0).says(warning);
+    run("consume pay -e -g readers").code(0).says(warning);
+    run("consume pay -n2").code(0).err("read 2 records\n");
+}
+
+#[test]
 fn who_begins_later_with_the_same_id_is_the_only_one() {
     let broker = Broker::start();
     broker.run(&["topic", "create", "pay"]).code(0);

@@ -18,6 +18,7 @@ use super::options::{FetchOptions, PartitionKey, Position, Positions, StartAt};
 use super::partition::{FetchPosition, PartitionState};
 use super::seek::{Found, Sought, look_up};
 use super::stream::one_by_one;
+use super::transactions::TransactionTracker;
 use super::validation::{EpochEnd, epoch_ends};
 use crate::cluster::{Cluster, DedicatedConnections, TopicInfo};
 use crate::error::{ConsumeError, MetadataError};
@@ -62,6 +63,7 @@ pub struct Consumer {
     /// The last error that is being retried.
     trouble: Option<(PartitionKey, ConsumeError)>,
     waited: WaitClock,
+    pub(crate) transactions: Option<TransactionTracker>,
 }
 
 /// The requests for one broker.
@@ -95,6 +97,7 @@ impl Consumer {
             followers_allowed_at: Instant::now(),
             trouble: None,
             waited: WaitClock::default(),
+            transactions: None,
         }
     }
 
@@ -587,7 +590,8 @@ impl Consumer {
         };
         let (topic, partition) = key.clone();
         match result {
-            Ok(taken) => {
+            Ok(mut taken) => {
+                let batches = std::mem::take(&mut taken.batches);
                 state.topic_id = topic_id;
                 state.leader_epochs.validated_in = Some(leader_epoch);
                 if let Some(follower) = taken.preferred_replica {
@@ -597,6 +601,9 @@ impl Consumer {
                 state.on_fetched(offset, taken);
                 if state.has_records() && !had_records {
                     self.ready.push_back(key.clone());
+                }
+                if let Some(transactions) = &mut self.transactions {
+                    transactions.observe(&key, batches);
                 }
                 self.on_success(&key);
                 Ok(())

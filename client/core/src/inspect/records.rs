@@ -171,6 +171,34 @@ impl Batches {
         }
         visited
     }
+
+    /// Visits the offsets of the records that [`visit`](Self::visit) would, as ranges, and returns the offset before
+    /// which all were visited. Opens only batches that compaction has thinned out; one that cannot be opened counts as
+    /// full.
+    pub fn visit_offsets(mut self, end: i64, visitor: &mut dyn FnMut(Range<i64>)) -> i64 {
+        let mut next = self.from;
+        for (header, bytes) in batches(self.bytes).map_while(Result::ok) {
+            let mut offsets = next.max(header.base_offset)..header.next_offset().min(end);
+            next = next.max(offsets.end);
+            if self.aborted.shows(&header) && !offsets.is_empty() {
+                let is_full = i64::from(header.record_count) > i64::from(header.last_offset_delta);
+                let is_visited = !is_full
+                    && visit_batch(&header, &bytes, &offsets.clone(), &mut 0, &mut |record| {
+                        offsets.start = record.offset + 1;
+                        visitor(record.offset..offsets.start);
+                        ControlFlow::Continue(())
+                    })
+                    .is_ok();
+                if !is_visited {
+                    visitor(offsets);
+                }
+            }
+            if next >= end {
+                break;
+            }
+        }
+        next
+    }
 }
 
 /// Whether the key, the value or a header has a match.

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use logctl_common::failure::Failure;
 use logd_client_core::{Client, ConsumedRecord};
+use logd_client_tools::inspect::times;
 
+use super::last::{Counting, starts_of_last};
 use super::offset::Begin;
 use super::source::{self, Key, Source};
 
@@ -14,14 +16,15 @@ pub struct Until {
     pub at: Option<Begin>,
     /// At the end of now, at the latest.
     pub end: bool,
-    /// Open transactions that began before an end are waited for.
-    pub committed: bool,
+    /// With `committed`, open transactions that began before an end are waited for.
+    pub counting: Counting,
 }
 
 impl Until {
     /// Whether whoever waits for records below the end of now waits for open transactions.
     pub fn is_held_up(self) -> bool {
-        self.committed && (self.end || matches!(self.at, Some(Begin::End)))
+        self.counting.committed
+            && (self.end || matches!(self.at, Some(Begin::End | Begin::Time(_))))
     }
 }
 
@@ -30,7 +33,8 @@ pub struct Ends {
     /// Behind the last record wanted. Complete once `is_known`.
     at: BTreeMap<Key, i64>,
     is_known: bool,
-    /// Records from this time on are not wanted, and none comes before it once this time is over.
+    /// The partitions end where they do once this time is over. Timestamps need not be in order, so no record before
+    /// that tells that the rest is newer.
     time: Option<i64>,
     /// Nothing behind an end may be printed.
     is_exact: bool,
@@ -48,12 +52,15 @@ impl Ends {
             is_exact: until.at.is_some(),
             ..Ends::default()
         };
-        ends.time = match until.at {
-            Some(Begin::Time(time)) => Some(time),
-            _ => None,
-        };
+        ends.time = until.at.and_then(Begin::time);
         let is_over = ends.time.is_some_and(|time| time <= now);
         let (starts, last) = source::bounds(client, partitions).await?;
+        let counted = match until.at {
+            Some(Begin::Last(count)) => {
+                starts_of_last(client, (&starts, &last), count, until.counting).await?
+            }
+            _ => BTreeMap::new(),
+        };
         for key in partitions {
             let (start, end) = (
                 starts.get(key).copied().unwrap_or(0),
@@ -61,9 +68,12 @@ impl Ends {
             );
             let wanted = match until.at {
                 // It may lie ahead: then it is worth waiting for.
-                Some(Begin::At(offset)) => Some(offset),
+                Some(Begin::At(offset)) => {
+                    times::check_offset(offset, end).map_err(Failure::usage)?;
+                    Some(offset)
+                }
                 Some(Begin::Start) => Some(start),
-                Some(Begin::Last(count)) => Some(end.saturating_sub(count).max(start)),
+                Some(Begin::Last(_)) => Some(counted.get(key).copied().unwrap_or(start)),
                 Some(Begin::End) => Some(end),
                 Some(Begin::Time(_)) => is_over.then_some(end),
                 None => None,
@@ -99,9 +109,7 @@ impl Ends {
         let first = records.first().filter(|_| self.is_exact)?;
         let key = (first.topic.to_string(), first.partition);
         let end = self.at.get(&key).copied().unwrap_or(i64::MAX);
-        let time = self.time.unwrap_or(i64::MAX);
-        let is_behind = |record: &ConsumedRecord| record.offset >= end || record.timestamp >= time;
-        let at = records.iter().position(is_behind)?;
+        let at = records.iter().position(|record| record.offset >= end)?;
         records.truncate(at);
         Some(key)
     }
@@ -133,18 +141,18 @@ mod tests {
             ..Ends::default()
         };
         let mut seen = records(&[1, 2, 3, 4]);
-        assert_eq!(ends.cut(&mut seen), Some(key.clone()));
+        assert_eq!(ends.cut(&mut seen), Some(key));
         assert_eq!(seen.len(), 2);
         assert_eq!(ends.cut(&mut seen), None, "more may come before the end");
-        // The first late record ends it, also if an earlier time follows.
+        // A newer record ends nothing, because an older one may follow.
         ends = Ends {
             time: Some(10),
             is_exact: true,
             ..Ends::default()
         };
         let mut seen = records(&[8, 10, 9]);
-        assert_eq!(ends.cut(&mut seen), Some(key));
-        assert_eq!(seen.len(), 1);
+        assert_eq!(ends.cut(&mut seen), None);
+        assert_eq!(seen.len(), 3);
         assert!(ends.are_due(10) && !ends.are_due(9));
     }
 }

@@ -13,13 +13,16 @@ mod source;
 
 mod added;
 mod ends;
+mod last;
 mod led;
 mod reading;
 pub mod tail;
+mod time_range;
 
 use clap::Args;
 use ends::Until;
 use format::Template;
+use last::Counting;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::lookup;
@@ -45,8 +48,8 @@ pub struct Options {
     #[arg(conflicts_with_all = ["group", "offset", "from_beginning", "partitions", "until_end", "until", "committed"])]
     share_group: Option<String>,
     /// Start position: start, end, an offset, -N for the last N records of each partition, or a time such as -1h,
-    /// 2026-12-17 or '2026-12-17 10:00'. With --group it applies only to partitions without a committed offset
-    /// (auto.offset.reset)
+    /// 2026-12-17, '2026-12-17 10:00' or @UNIX_TIME, which skips every older record. With --group it is only the
+    /// position in partitions without a committed offset (auto.offset.reset)
     #[arg(
         long,
         value_name = "WHERE",
@@ -79,8 +82,8 @@ pub struct Options {
     /// Exit at the end offsets that the partitions had at startup
     #[arg(short = 'e', long)]
     until_end: bool,
-    /// Stop position: end (at startup), an offset, -N for all but the last N records of each partition, or a time.
-    /// Waits for a future offset or time unless -e is also given
+    /// Stop position: end (at startup), an offset, -N for all but the last N records of each partition, or a time,
+    /// which reads to the end and prints every older record. Waits for a future offset or time unless -e is also given
     #[arg(
         long,
         value_name = "WHERE",
@@ -120,14 +123,25 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
     if let Some(Begin::Time(at)) = options.until {
         out.note(&format!("until {}", times::shown(at)));
     }
+    let counting = Counting {
+        committed: options.committed,
+        timeout: context.timeout(),
+    };
     let until = Until {
         at: options.until,
         end: options.until_end,
-        committed: options.committed,
+        counting,
     };
-    let mut source = Source::open(&client, &partitions, &options).await?;
+    let mut source = Source::open(&client, &partitions, &options, counting).await?;
+    if !options.committed {
+        // Starts the tracking.
+        source.transactions();
+    }
     let look = Look::new(context, options.format, options.raw);
     let mut reading = Reading::new(&client, look, out);
+    // A group commits its position, so it would never get a skipped record.
+    reading.times.from = options.offset.time().filter(|_| options.group.is_none());
+    reading.times.until = options.until.and_then(Begin::time);
     if options.group.is_none() && options.partitions.is_empty() {
         reading.watch_for_partitions(&source::wanted(&topics, &[])?);
     }
@@ -144,12 +158,23 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
         () = reader_gone() => Err(Failure::ClosedPipe),
     };
     let arrived = !matches!(end, Err(Failure::ClosedPipe));
+    let uncommitted = reading.uncommitted(&mut source);
     let closed = tokio::select! {
         closed = source.close(arrived) => closed,
         // Who interrupts twice does not want to wait.
         exit = signals.next() => return Ok(exit),
     };
     if arrived {
+        if let Some(partition) = uncommitted {
+            out.warn(&format!(
+                "the output may include aborted records: {partition} has an aborted or open transaction\n  \
+                 hint: pass --committed to skip them, or a restore makes them ordinary records"
+            ));
+        }
+        if reading.times.skipped > 0 {
+            let skipped = count(reading.times.skipped, "record");
+            out.note(&format!("skipped {skipped} outside of the time range"));
+        }
         out.note(&format!("read {}", count(reading.records, "record")));
     }
     if let (Err(failure), Some(group)) = (&end, &options.group)

@@ -56,24 +56,31 @@ impl Begin {
         }
     }
 
+    pub fn time(self) -> Option<i64> {
+        match self {
+            Begin::Time(at) => Some(at),
+            _ => None,
+        }
+    }
+
     /// Whether a partition that holds `start..end` has it.
     pub fn is_within(self, start: i64, end: i64) -> bool {
         self.within(start, end, None).is_ok()
     }
 
-    /// In a partition that holds `start..end`, of which `at_time` is the first offset not older
-    /// than the time asked for.
+    /// In a partition that holds `start..end`, where `found` is the offset that was looked up for a time or a number
+    /// of records.
     ///
     /// # Errors
     /// When an offset lies outside of it: what is not there should not be skipped unnoticed.
-    pub fn within(self, start: i64, end: i64, at_time: Option<i64>) -> Result<StartAt, String> {
+    pub fn within(self, start: i64, end: i64, found: Option<i64>) -> Result<StartAt, String> {
         let offset = match self {
             Begin::Start => start,
             Begin::End => end,
-            Begin::Last(count) => end.saturating_sub(count).max(start),
-            Begin::Time(_) => at_time.unwrap_or(end),
+            Begin::Last(_) | Begin::Time(_) => found.unwrap_or(end),
             Begin::At(offset) if (start..=end).contains(&offset) => offset,
             Begin::At(offset) => {
+                times::check_offset(offset, end)?;
                 return Err(format!(
                     "offset {offset} is outside of the log, which begins at {start} and ends at {end}"
                 ));
@@ -119,8 +126,7 @@ mod tests {
         let seen = |begin: Begin| begin.within(10, 20, Some(15));
         assert_eq!(seen(Begin::Start), Ok(StartAt::Offset(10)));
         assert_eq!(seen(Begin::End), Ok(StartAt::Offset(20)));
-        assert_eq!(seen(Begin::Last(3)), Ok(StartAt::Offset(17)));
-        assert_eq!(seen(Begin::Last(100)), Ok(StartAt::Offset(10)));
+        assert_eq!(seen(Begin::Last(3)), Ok(StartAt::Offset(15)));
         assert_eq!(seen(Begin::Time(0)), Ok(StartAt::Offset(15)));
         assert_eq!(Begin::Time(0).within(10, 20, None), Ok(StartAt::Offset(20)));
         assert_eq!(seen(Begin::At(20)), Ok(StartAt::Offset(20)));

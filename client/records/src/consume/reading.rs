@@ -1,5 +1,7 @@
 //! Prints records until there is a reason to end, and says what it waits for.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use logctl_common::failure::{Exit, Failure};
@@ -10,6 +12,7 @@ use super::added::PartitionWatcher;
 use super::ends::{Ends, Until};
 use super::look::Look;
 use super::source::{Key, Source};
+use super::time_range::TimeRange;
 
 /// Records written at a time. A signal is looked at in between.
 const BATCH_RECORDS: usize = 10_000;
@@ -29,6 +32,9 @@ pub struct Reading<'a> {
     pub out: Out,
     /// How many have come out so far.
     pub records: u64,
+    pub times: TimeRange,
+    /// The latest offset that was printed of each partition.
+    printed: BTreeMap<(Arc<str>, i32), i64>,
     silence: Silence,
     watcher: Option<PartitionWatcher>,
 }
@@ -40,6 +46,8 @@ impl<'a> Reading<'a> {
             look,
             out,
             records: 0,
+            times: TimeRange::default(),
+            printed: BTreeMap::new(),
             silence: Silence::default(),
             watcher: None,
         }
@@ -98,19 +106,39 @@ impl<'a> Reading<'a> {
             if ends.are_reached(source) {
                 return Ok(Exit::Done);
             }
-            let mut records = source.next(limit.min(BATCH_RECORDS)).await?;
+            // A group, which has no time range, commits every record that it takes.
+            let batch = match self.times.is_unbounded() {
+                true => limit.min(BATCH_RECORDS),
+                false => BATCH_RECORDS,
+            };
+            let mut records = source.next(batch).await?;
             match records.is_empty() {
-                true => self.wait(source, until.is_held_up()),
+                true => self.wait(source, until.is_held_up() && ends.are_known()),
                 false => self.silence = Silence::default(),
             }
             if let Some(ended) = ends.cut(&mut records) {
                 source.leave_out(&ended);
             }
+            self.times.select(&mut records);
+            records.truncate(limit);
             text.clear();
             self.look.write(&records, &mut text)?;
             self.out.data(&text)?;
             self.records += records.len() as u64;
+            if let Some(last) = records.pop() {
+                self.printed
+                    .insert((last.topic, last.partition), last.offset);
+            }
         }
+    }
+
+    /// The first partition in which the printed records reach into a transaction that is not known to be committed.
+    pub fn uncommitted(&self, source: &mut Source) -> Option<String> {
+        let transactions = source.transactions();
+        self.printed.iter().find_map(|((topic, partition), last)| {
+            let first = transactions.first_uncommitted(topic, *partition)?;
+            (first <= *last).then(|| format!("{topic}/{partition}"))
+        })
     }
 
     async fn join(&self, source: &mut Source) -> Result<(), Failure> {

@@ -9,11 +9,13 @@ use std::time::Duration;
 use logctl_common::failure::Failure;
 use logctl_common::lookup;
 use logd_client_core::error::ConsumeError;
+use logd_client_core::raw::TransactionTracker;
 use logd_client_core::{
-    Admin, Client, ConsumedRecord, Consumer, GroupConsumer, OffsetAt, StartAt, TopicInfo,
+    Admin, Client, ConsumedRecord, Consumer, GroupConsumer, OffsetAt, StartAt, TopicInfo, raw,
 };
 
 use super::Options;
+use super::last::{Counting, starts_of_last};
 use super::offset::Begin;
 
 /// How often a member commits what it has printed.
@@ -39,9 +41,10 @@ impl Source {
         client: &Client,
         partitions: &[Key],
         options: &Options,
+        counting: Counting,
     ) -> Result<Source, Failure> {
         let Some(group) = &options.group else {
-            return alone(client, partitions, options.offset, options.committed).await;
+            return alone(client, partitions, options.offset, counting).await;
         };
         let Some(start) = options.offset.of_group() else {
             let failure = Failure::usage("with --group, --offset must be start, end or a time");
@@ -78,6 +81,14 @@ impl Source {
     pub fn leave_out(&mut self, key: &Key) {
         if let Source::Alone(consumer) = self {
             consumer.unassign(&key.0, key.1);
+        }
+    }
+
+    /// The transactions that have been fetched since the first call.
+    pub fn transactions(&mut self) -> &TransactionTracker {
+        match self {
+            Source::Alone(consumer) => raw::transactions(consumer),
+            Source::Member(member) => raw::member_transactions(member),
         }
     }
 
@@ -145,14 +156,15 @@ impl Source {
 }
 
 /// Partitions of one's own choice; all records, or the committed ones only.
-pub async fn alone(
+async fn alone(
     client: &Client,
     wanted: &[Key],
     begin: Begin,
-    committed: bool,
+    counting: Counting,
 ) -> Result<Source, Failure> {
     let (starts, ends) = bounds(client, wanted).await?;
-    let at_time = match begin {
+    let found = match begin {
+        Begin::Last(count) => starts_of_last(client, (&starts, &ends), count, counting).await?,
         Begin::Time(at) => offsets(&client.admin(), wanted, OffsetAt::Timestamp(at)).await?,
         _ => BTreeMap::new(),
     };
@@ -161,13 +173,13 @@ pub async fn alone(
         (start.unwrap_or(0), end.unwrap_or(0))
     };
     let consumer = client.consumer();
-    let mut consumer = match committed {
+    let mut consumer = match counting.committed {
         true => consumer.read_committed().build(),
         false => consumer.build(),
     };
     for key in wanted {
         let (start, end) = bounds(key);
-        let begins = begin.within(start, end, at_time.get(key).copied());
+        let begins = begin.within(start, end, found.get(key).copied());
         let begins = begins.map_err(|why| {
             let failure = Failure::not_found(format!("{}/{}: {why}", key.0, key.1));
             let has = |other: &&Key| {

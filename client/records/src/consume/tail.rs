@@ -13,9 +13,9 @@ use logd_client_core::{Client, ConsumedRecord};
 
 use super::ends::Until;
 use super::format::Template;
+use super::last::{Counting, starts_of_last};
 use super::led;
 use super::look::Look;
-use super::offset::Begin;
 use super::reading::Reading;
 use super::source::{self, Key, Source};
 use super::topics;
@@ -81,9 +81,13 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     if options.partitions.is_empty() {
         reading.watch_for_partitions(&partitions);
     }
+    let counting = Counting {
+        committed: false,
+        timeout: context.timeout(),
+    };
     let mut signals = Signals::listen();
     let end = tokio::select! {
-        end = follow(&mut reading, &partitions, options.count, options.until_end) => end,
+        end = follow(&mut reading, &partitions, options.count, counting, options.until_end) => end,
         exit = signals.next() => Ok(exit),
         () = reader_gone() => Err(Failure::ClosedPipe),
     };
@@ -101,10 +105,11 @@ async fn follow(
     reading: &mut Reading<'_>,
     partitions: &[Key],
     count: u32,
+    counting: Counting,
     until_end: bool,
 ) -> Result<Exit, Failure> {
     reading.begin()?;
-    let (records, ends) = last(reading.client, partitions, count as usize).await?;
+    let (records, ends) = last(reading.client, partitions, count, counting).await?;
     let mut text = Vec::new();
     reading.look.write(&records, &mut text)?;
     reading.out.data(&text)?;
@@ -117,7 +122,7 @@ async fn follow(
     let until = Until {
         at: None,
         end: false,
-        committed: false,
+        counting,
     };
     reading.all(&mut source, None, until, partitions).await
 }
@@ -126,12 +131,13 @@ async fn follow(
 async fn last(
     client: &Client,
     partitions: &[Key],
-    count: usize,
+    count: u32,
+    counting: Counting,
 ) -> Result<(Vec<ConsumedRecord>, BTreeMap<Key, i64>), Failure> {
-    let begin = Begin::Last(i64::try_from(count).unwrap_or(i64::MAX));
-    let mut source = source::alone(client, partitions, begin, false).await?;
-    let (_, ends) = source::bounds(client, partitions).await?;
-    let mut newest = Newest::new(count);
+    let (starts, ends) = source::bounds(client, partitions).await?;
+    let starts = starts_of_last(client, (&starts, &ends), count.into(), counting).await?;
+    let mut source = Source::at(client, &starts);
+    let mut newest = Newest::new(count as usize);
     while !source.is_behind(&ends) {
         for record in source.next(BATCH_RECORDS).await? {
             let key = (record.topic.to_string(), record.partition);

@@ -1,7 +1,10 @@
-//! Times, offset resets and cluster-wide queries, for `logctl` and the web console.
+//! Times, offset resets, record selection and cluster-wide queries, for `logctl` and the web console.
 
 pub mod destination;
+pub mod last_records;
 pub mod reset;
 pub mod times;
+
+mod scanner;
 
 pub use logd_client_core::inspect::{records, survey};

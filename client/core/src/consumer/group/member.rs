@@ -72,7 +72,7 @@ type Loaded = (
 /// background, for as long as the runtime lives.
 #[derive(Debug)]
 pub struct GroupConsumer {
-    pub(in crate::consumer) fetcher: Consumer,
+    pub(crate) fetcher: Consumer,
     membership: Arc<Membership>,
     /// The background task, from the first poll on.
     session_task: JoinSet<ConsumeError>,
