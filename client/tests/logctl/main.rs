@@ -9,6 +9,7 @@
 mod broker;
 mod cluster;
 mod command_config;
+mod console;
 mod ended;
 mod pretender;
 #[allow(dead_code, reason = "other tests use the rest")]
@@ -36,6 +37,7 @@ mod mirror;
 mod object_faults;
 mod objects;
 mod operate;
+mod partitioners;
 mod records;
 mod records_read;
 mod replication_factor;

@@ -1,8 +1,6 @@
 //! The largest record, and whose limit it is.
 
-use logctl_common::failure::Failure;
-use logd_client_core::Client;
-use logd_client_core::error::AdminError;
+use logd_client_core::TopicSetting;
 
 /// Kafka's default for a topic's `max.message.bytes`, for brokers that do not say.
 const MESSAGE_BYTES_DEFAULT: usize = 1_048_588;
@@ -28,25 +26,16 @@ pub(super) struct Limit {
 }
 
 impl Limit {
-    pub(super) async fn of(
-        client: &Client,
-        topic: &str,
-        chosen: Option<usize>,
-    ) -> Result<Limit, Failure> {
-        let settings = match client.admin().topic_settings(topic).await {
-            Ok(settings) => settings,
-            Err(AdminError::Request(error)) if error.is_unreachable() => return Err(error.into()),
-            // Some brokers take records and no questions.
-            Err(_) => Vec::new(),
-        };
-        let mut settings = settings.into_iter();
-        let own = settings.find(|setting| setting.name == "max.message.bytes");
-        let message_bytes = own.and_then(|setting| setting.value?.parse().ok());
-        Ok(Limit {
+    pub(super) fn new(topic: &str, settings: &[TopicSetting], chosen: Option<usize>) -> Limit {
+        let own = settings
+            .iter()
+            .find(|setting| setting.name == "max.message.bytes");
+        let message_bytes = own.and_then(|setting| setting.value.as_ref()?.parse().ok());
+        Limit {
             topic: topic.to_owned(),
             message_bytes: message_bytes.unwrap_or(MESSAGE_BYTES_DEFAULT),
             chosen,
-        })
+        }
     }
 
     /// Of a record's key, value and headers together.

@@ -11,6 +11,7 @@ mod json;
 mod keys;
 mod limit;
 mod outcome;
+mod placement;
 mod restore;
 mod source;
 mod surprise;
@@ -29,9 +30,11 @@ use logctl_common::failure::{Exit, Failure};
 use logctl_common::lookup;
 use logctl_common::output::Out;
 use logctl_common::signals::Signals;
-use logd_client_core::error::SendError;
-use logd_client_core::{Acks, Delivery, Producer, Record};
+use logd_client_core::error::{AdminError, SendError};
+use logd_client_core::{Acks, Client, Delivery, Producer, Record, TopicSetting};
+use logd_client_tools::inspect::partitioners::{self, Partitioner};
 use outcome::{Origin, Refused, collect, conclude};
+use placement::PlacementCheck;
 use source::Input;
 use surprise::Surprises;
 use table::{RowClassifier, RowKind, TableFormat};
@@ -65,6 +68,11 @@ pub struct Options {
     /// Produce to this partition instead of partitioning by key
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
+    /// How keys select partitions: murmur2 as in Java, crc32 as in librdkafka, or fnv1a as in sarama [default: murmur2,
+    /// checked against the topic's keys for tombstones and compacted topics]
+    #[arg(long, value_name = "NAME", value_parser = Partitioner::parse)]
+    #[arg(conflicts_with_all = ["partition", "keep_partitions"])]
+    partitioner: Option<Partitioner>,
     /// Compression codec (compression.type)
     #[arg(short = 'z', long, value_enum, value_name = "CODEC", default_value_t)]
     compression: Codec,
@@ -186,7 +194,17 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         lookup::partition(&info, partition)?;
     }
     let input = source::input(context.out, &options)?;
-    let limit = Limit::of(&client, &options.topic, options.max_record_size).await?;
+    let settings = topic_settings(&client, &options.topic).await?;
+    let limit = Limit::new(&options.topic, &settings, options.max_record_size);
+    let is_placed =
+        options.partitioner.is_some() || options.partition.is_some() || options.keep_partitions;
+    let placement = (!is_placed).then(|| PlacementCheck {
+        admin: client.admin(),
+        topic: &info,
+        is_compacted: partitioners::is_compacted(&settings),
+        timeout: context.timeout(),
+        out: context.out,
+    });
     let reading = Reading {
         bytes_max: match options.input_format {
             InputFormat::Text => limit.record_bytes(),
@@ -209,6 +227,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         .max_record_bytes(limit.reserved_bytes())
         .batch_bytes(limit.batch_bytes())
         .acks(options.acks)
+        .key_hash(options.partitioner.map(|it| it.hash).unwrap_or_default())
         .retry(policy)
         .build();
     let (handover, deliveries) = mpsc::channel(DELIVERIES_MAX);
@@ -226,6 +245,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         producer: &producer,
         options: &options,
         partitions: info.partitions.len(),
+        placement,
         limit,
         reading,
         rows: RowClassifier::new(TableFormat {
@@ -266,11 +286,21 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     conclude(context.out, &info.name, &stored, fed)
 }
 
+/// Empty if the broker does not reveal them: a user may be allowed to produce and nothing else.
+async fn topic_settings(client: &Client, topic: &str) -> Result<Vec<TopicSetting>, Failure> {
+    match client.admin().topic_settings(topic).await {
+        Err(AdminError::Request(error)) if error.is_unreachable() => Err(error.into()),
+        settings => Ok(settings.unwrap_or_default()),
+    }
+}
+
 struct Feed<'a> {
     producer: &'a Producer,
     options: &'a Options,
     /// The topic's partition count.
     partitions: usize,
+    /// Runs before the first record that it concerns.
+    placement: Option<PlacementCheck<'a>>,
     limit: Limit,
     reading: Reading,
     rows: RowClassifier,
@@ -459,6 +489,12 @@ impl Feed<'_> {
     }
 
     async fn send(&mut self, origin: Origin, record: Record) -> Result<(), Failure> {
+        if let Some(check) = self.placement.take_if(|check| check.concerns(&record)) {
+            let deleted = self.options.key.as_deref();
+            check
+                .run(deleted.filter(|_| self.options.tombstone))
+                .await?;
+        }
         match self.producer.send(&self.options.topic, record).await {
             Ok(delivery) => {
                 // Cannot fail: the collector lives as long as this sender.

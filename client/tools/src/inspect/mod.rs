@@ -2,6 +2,7 @@
 
 pub mod destination;
 pub mod last_records;
+pub mod partitioners;
 pub mod reset;
 pub mod times;
 

@@ -6,15 +6,21 @@ use axum::Form;
 use axum::extract::Path;
 use axum::response::Response;
 use http::StatusCode;
-use logd_client_core::{ErrorCode, Operation, Record, RecordMetadata, ResourceKind, RetryPolicy};
+use logd_client_core::{
+    ErrorCode, Operation, Record, RecordMetadata, ResourceKind, RetryPolicy, TopicInfo,
+};
+use logd_client_tools::inspect::partitioners::{self, Finding, PARTITIONERS, Partitioner};
 use serde::{Deserialize, Serialize};
 
-use super::topic;
+use super::{scan, topic};
 use crate::Viewer;
 use crate::format::Command;
-use crate::render::{self, Notices, values};
+use crate::render::{self, Notices, SOURCE_TIMEOUT, values};
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// For a turn to read, and for reading.
+const CHECK_TIMEOUT: Duration = SOURCE_TIMEOUT.saturating_mul(2);
 
 /// More than a form can hold, so that the topic's limit decides.
 const RECORD_BYTES_MAX: usize = 4 << 20;
@@ -26,6 +32,8 @@ pub(super) struct RecordForm {
     value: String,
     headers: String,
     partition: String,
+    /// Empty for the default, which is checked against the topic's keys.
+    partitioner: String,
     tombstone: bool,
 }
 
@@ -59,11 +67,18 @@ impl RecordForm {
         }
     }
 
+    /// `None` if the user has chosen none, or a partition.
+    fn partitioner(&self) -> Option<&str> {
+        Some(self.partitioner.as_str())
+            .filter(|name| !name.is_empty() && self.partition.trim().is_empty())
+    }
+
     fn command(&self, topic: &str) -> Command {
         let mut command = Command::new("produce").arg(topic);
         for (option, value) in [
             ("--key", self.key.as_str()),
             ("--partition", self.partition.trim()),
+            ("--partitioner", self.partitioner().unwrap_or_default()),
         ] {
             if !value.is_empty() {
                 command = command.option(option, value);
@@ -79,6 +94,10 @@ impl RecordForm {
     }
 }
 
+fn label(partitioner: &Partitioner) -> String {
+    format!("{} ({})", partitioner.name, partitioner.client)
+}
+
 fn show(
     viewer: &Viewer,
     name: &str,
@@ -90,7 +109,14 @@ fn show(
         notices.denied("You do not have permission to produce to this topic.");
     }
     let (status, error) = failure.unzip();
-    let context = values! { name, form, error, notices, command => form.command(name) };
+    let named = PARTITIONERS.iter().map(|it| (it.name, label(it)));
+    let partitioners = Vec::from_iter(
+        [("", "Default (murmur2)".to_owned())]
+            .into_iter()
+            .chain(named),
+    );
+    let context =
+        values! { name, form, error, notices, partitioners, command => form.command(name) };
     render::page_with_status(
         viewer,
         status.unwrap_or(StatusCode::OK),
@@ -131,6 +157,76 @@ pub(super) async fn submit(
     }
 }
 
+/// Refuses a record that is meant to replace or delete its key, if the default partitioner may not reach that key. The
+/// user can then choose any partitioner.
+async fn check_placement(
+    viewer: &Viewer,
+    topic: &TopicInfo,
+    form: &RecordForm,
+) -> Result<(), String> {
+    let is_placed = !form.partitioner.is_empty() || !form.partition.trim().is_empty();
+    if is_placed || form.key.is_empty() || topic.partitions.len() < 2 {
+        return Ok(());
+    }
+    let admin = viewer.client().admin();
+    let check = async {
+        if !form.tombstone && !is_compacted(viewer, &topic.name).await {
+            return Some(Finding::Fits);
+        }
+        if !viewer.permits(Operation::Read, ResourceKind::Topic, &topic.name) {
+            return None;
+        }
+        let _permit = scan::reader_permit().await?;
+        let deleted = form.tombstone.then_some(form.key.as_bytes());
+        let finding = partitioners::check(&admin, topic, deleted, CHECK_TIMEOUT);
+        finding.await.ok()
+    };
+    let finding = tokio::time::timeout(CHECK_TIMEOUT, check).await;
+    let (problem, instead) = match finding.ok().flatten() {
+        Some(Finding::Fits) => return Ok(()),
+        None if !form.tombstone => return Ok(()),
+        None => (
+            "the topic could not be read to find the key's partition".to_owned(),
+            None,
+        ),
+        Some(Finding::Differs { instead }) => (
+            "the topic has keys in other partitions than the default partitioner chooses"
+                .to_owned(),
+            instead,
+        ),
+        Some(Finding::MissesKey {
+            partitions,
+            instead,
+        }) => {
+            let partitions = Vec::from_iter(partitions.iter().map(|at| format!("partition {at}")));
+            let partitions = partitions.join(" and ");
+            (
+                format!(
+                    "the key belongs to {partitions}, so the default partitioner would not delete it"
+                ),
+                instead,
+            )
+        }
+    };
+    let advice = match instead {
+        Some(partitioner) => format!("Select the partitioner {}.", label(&partitioner)),
+        None => "Select a partitioner, or enter a partition.".to_owned(),
+    };
+    Err(format!(
+        "The record was not produced, because {problem}. {advice}"
+    ))
+}
+
+async fn is_compacted(viewer: &Viewer, topic: &str) -> bool {
+    viewer.permits(Operation::DescribeConfigs, ResourceKind::Topic, topic)
+        && viewer
+            .client()
+            .admin()
+            .topic_settings(topic)
+            .await
+            .is_ok_and(|settings| partitioners::is_compacted(&settings))
+}
+
 async fn produce(
     viewer: &Viewer,
     topic: &str,
@@ -139,6 +235,13 @@ async fn produce(
     let record = form
         .record()
         .map_err(|error| (StatusCode::BAD_REQUEST, error))?;
+    let partitioner = form.partitioner().map(Partitioner::parse).transpose();
+    let partitioner = partitioner.map_err(|error| {
+        (
+            StatusCode::BAD_REQUEST,
+            format!("Unknown partitioner: {error}."),
+        )
+    })?;
     let failure = |code: Option<ErrorCode>, is_retriable: bool, error: String| match code {
         Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed) => {
             let text = "You do not have permission to produce to this topic.";
@@ -156,8 +259,14 @@ async fn produce(
     };
     // Refreshes the partition count and the leaders, which the client caches.
     let described = viewer.client().admin().describe_topic(topic).await;
-    described.map_err(|e| failure(e.kafka_code(), false, e.to_string()))?;
+    let described = described.map_err(|e| failure(e.kafka_code(), false, e.to_string()))?;
+    // Otherwise the broker's refusal is the better explanation.
+    if viewer.permits(Operation::Write, ResourceKind::Topic, topic) {
+        let checked = check_placement(viewer, &described, form).await;
+        checked.map_err(|error| (StatusCode::CONFLICT, error))?;
+    }
     let producer = viewer.client().producer().linger(Duration::ZERO);
+    let producer = producer.key_hash(partitioner.map(|it| it.hash).unwrap_or_default());
     let producer = producer.max_record_bytes(RECORD_BYTES_MAX);
     let producer = producer.retry(RetryPolicy::until(DELIVERY_TIMEOUT)).build();
     let delivery = producer.send(topic, record).await;

@@ -1,0 +1,66 @@
+//! Reports when the default partitioner would not put keys where the topic already has them.
+
+use std::time::Duration;
+
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::Out;
+use logd_client_core::{Admin, Record, TopicInfo};
+use logd_client_tools::inspect::partitioners::{self, Finding, Partitioner};
+
+pub(super) struct PlacementCheck<'a> {
+    pub admin: Admin,
+    pub topic: &'a TopicInfo,
+    pub is_compacted: bool,
+    pub timeout: Duration,
+    pub out: Out,
+}
+
+impl PlacementCheck<'_> {
+    /// Whether the record is meant to replace or delete earlier ones.
+    pub fn concerns(&self, record: &Record) -> bool {
+        record.key_bytes().is_some() && (self.is_compacted || record.value_bytes().is_none())
+    }
+
+    /// Fails if a tombstone for `deleted` would miss that key. Without such a key it only warns.
+    pub async fn run(self, deleted: Option<&str>) -> Result<(), Failure> {
+        let (name, key) = (&self.topic.name, deleted.map(str::as_bytes));
+        match partitioners::check(&self.admin, self.topic, key, self.timeout).await {
+            Ok(Finding::Fits) => {}
+            Ok(Finding::MissesKey {
+                partitions,
+                instead,
+            }) => {
+                let key = deleted.unwrap_or_default();
+                let places = Vec::from_iter(partitions.iter().map(|at| format!("{name}/{at}")));
+                let message = format!(
+                    "key {key:?} belongs to {}, so the default partitioner would not delete it; nothing was stored",
+                    places.join(" and ")
+                );
+                let options = Vec::from_iter(partitions.iter().map(|at| format!("-p {at}")));
+                let by_partition = || format!("pass {}", options.join(", and then "));
+                let hint = instead.map_or_else(by_partition, advice);
+                return Err(Failure::new(Exit::Failed, message).hint(hint));
+            }
+            Ok(Finding::Differs { instead }) => {
+                let unknown =
+                    "partitions were added, or producers differ; pass --partitioner or -p";
+                let hint = instead.map_or_else(|| unknown.to_owned(), advice);
+                self.out.warn(&format!(
+                    "{name} has keys in other partitions than the default partitioner chooses, so these records may \
+                     not replace or delete them\n  hint: {hint}"
+                ));
+            }
+            Err(error) if deleted.is_some() => self.out.warn(&format!(
+                "cannot check that the default partitioner chooses the key's partition: {error}\n  \
+                 hint: pass the --partitioner of the topic's producers"
+            )),
+            // Producing needs no permission to read.
+            Err(_) => {}
+        }
+        Ok(())
+    }
+}
+
+fn advice(Partitioner { name, client, .. }: Partitioner) -> String {
+    format!("pass --partitioner {name}, the default of {client}")
+}
