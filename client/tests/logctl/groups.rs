@@ -1,12 +1,13 @@
 //! `logctl group` beyond looking: groups are moved, judged and deleted, on one broker and on three.
 
 use std::io::{BufRead, BufReader};
-use std::time::Instant;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
 use crate::broker::Broker;
 use crate::cluster::Cluster;
+use crate::console;
 use crate::ended::{Ended, PATIENCE};
 use crate::everyday::signal;
 
@@ -24,6 +25,46 @@ fn read_in_part() -> Broker {
 fn committed(broker: &Broker, group: &str) -> Value {
     let shown = broker.run(&["group", "describe", group, "-o", "json"]);
     shown.code(0).json()[0]["partitions"][0]["committed_offset"].clone()
+}
+
+#[test]
+fn a_unix_time_is_not_taken_for_an_offset() {
+    let broker = read_in_part();
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .expect("a time");
+    let seconds = now.as_secs() - 3600;
+    for number in [seconds, seconds * 1000] {
+        let advice = format!("write @{number}");
+        for (line, code) in [
+            ("group seek readers --execute --to", 2),
+            ("consume orders -e --until", 2),
+            ("consume orders -e --offset", 3),
+            ("topic trim orders -y --before", 3),
+        ] {
+            let line = format!("{line} {number}");
+            let refused = broker.run(&Vec::from_iter(line.split(' ')));
+            refused.code(code).says(&advice);
+        }
+        for path in [
+            "/groups/reset?id=readers&to=",
+            "/topics/orders/records?from=",
+        ] {
+            let page = console::get(&broker, &format!("{path}{number}"));
+            assert!(
+                page.status == 400 && page.body.contains(&advice),
+                "{page:?}"
+            );
+        }
+    }
+    assert_eq!(committed(&broker, "readers"), 4);
+    let seek = |to: &str| broker.run(&["group", "seek", "readers", "--execute", "--to", to]);
+    seek(&format!("@{seconds}000000"))
+        .code(2)
+        .says("seconds or milliseconds");
+    seek("17.12.26").code(2).says("four digits");
+    seek("1969-12-31T23:59:59.999Z").code(0);
+    assert_eq!(committed(&broker, "readers"), 0);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Users' bytes as JSON, text or hex, cut to a bounded size. Pure.
 
+use std::borrow::Cow;
 use std::fmt::Write;
 
 use serde::Serialize;
@@ -75,22 +76,7 @@ impl Excerpt {
     }
 
     pub fn show(&self, wanted: Format, layout: Layout) -> Payload {
-        let text = str::from_utf8(&self.head).ok();
-        let json = text.filter(|text| {
-            text.len() == self.size
-                && (wanted == Format::Json || text.trim_start().starts_with(['{', '[']))
-                && serde_json::from_str::<IgnoredAny>(text).is_ok()
-        });
-        let is_text = text.is_some_and(|text| !text.contains('\0'));
-        let (format, spans) = match (wanted, json) {
-            (Format::Auto | Format::Json, Some(json)) => {
-                let indent = wanted == Format::Json || layout == Layout::Block;
-                (Format::Json, json_spans(json, indent))
-            }
-            (Format::Hex, _) => (Format::Hex, vec![("", hex(&self.head, layout))]),
-            (Format::Auto, _) if !is_text => (Format::Hex, vec![("", hex(&self.head, layout))]),
-            _ => (Format::Text, text_spans(&self.head)),
-        };
+        let (format, spans) = render(&self.head, self.head.len() == self.size, wanted, layout);
         Payload {
             format,
             spans,
@@ -100,11 +86,42 @@ impl Excerpt {
         }
     }
 
+    /// The text that a page shows for these bytes.
+    pub fn text(&self, wanted: Format, layout: Layout) -> String {
+        let spans = self.show(wanted, layout).spans;
+        spans.into_iter().map(|(_, text)| text).collect()
+    }
+
     /// A schema registry's serializers write a zero byte and a 32-bit id first. Other binary data can start alike, so
     /// this ignores implausible ids, and eight bytes, which are more often a 64-bit integer.
     fn schema_id(&self) -> Option<u32> {
         let id = u32::from_be_bytes(*self.head.strip_prefix(&[0])?.first_chunk()?);
         (self.size != 8 && (1..1 << 24).contains(&id)).then_some(id)
+    }
+}
+
+/// Decides how a key, value or header appears, for pages and searches alike.
+fn render(
+    bytes: &[u8],
+    is_whole: bool,
+    wanted: Format,
+    layout: Layout,
+) -> (Format, Vec<(&'static str, String)>) {
+    let text = str::from_utf8(bytes).ok();
+    let json = text.filter(|text| {
+        is_whole
+            && (wanted == Format::Json || text.trim_start().starts_with(['{', '[']))
+            && serde_json::from_str::<IgnoredAny>(text).is_ok()
+    });
+    let is_text = text.is_some_and(|text| !text.contains('\0'));
+    match (wanted, json) {
+        (Format::Auto | Format::Json, Some(json)) => {
+            let indent = wanted == Format::Json || layout == Layout::Block;
+            (Format::Json, json_spans(json, indent))
+        }
+        (Format::Hex, _) => (Format::Hex, vec![("", hex(bytes, layout))]),
+        (Format::Auto, _) if !is_text => (Format::Hex, vec![("", hex(bytes, layout))]),
+        _ => (Format::Text, text_spans(bytes)),
     }
 }
 
@@ -160,6 +177,13 @@ fn json_tokens(mut rest: &str) -> impl Iterator<Item = &str> {
     })
 }
 
+/// A JSON token with only the escapes that JSON requires, so that `"M\u00fcller"` reads `"Müller"`.
+fn unescaped(token: &str) -> Cow<'_, str> {
+    let rewrite = || serde_json::to_string(&serde_json::from_str::<String>(token).ok()?).ok();
+    let rewritten = token.contains('\\').then(rewrite).flatten();
+    rewritten.map_or(Cow::Borrowed(token), Cow::Owned)
+}
+
 fn json_spans(json: &str, indent: bool) -> Vec<(&'static str, String)> {
     let mut spans: Vec<(&'static str, String)> = Vec::new();
     let mut push = |class: &'static str, text: &str| {
@@ -189,7 +213,7 @@ fn json_spans(json: &str, indent: bool) -> Vec<(&'static str, String)> {
             _ if token.starts_with('"') => "json-string",
             _ => "json-literal",
         };
-        push(class, token);
+        push(class, &unescaped(token));
         previous = token;
     }
     spans
@@ -212,6 +236,13 @@ mod tests {
         assert_eq!(shown(json, 99, Format::Auto), (Format::Json, inline.into()));
         let indented = "{\n  \"a\": [\n    1.0,\n    {}\n  ]\n}";
         assert_eq!(shown(br#"{"a":[1.0,{}]}"#, 99, Format::Json).1, indented);
+    }
+
+    #[test]
+    fn json_strings_keep_only_necessary_escapes() {
+        let json = br#"["M\u00fcller \ud83d\ude00","a\/b\u000a","\\u00fc","\ud83d"]"#;
+        let inline = r#"["Müller 😀", "a/b\n", "\\u00fc", "\ud83d"]"#;
+        assert_eq!(shown(json, 99, Format::Auto).1, inline);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use logd_client_core::{Operation, ResourceKind, TopicInfo};
 use logd_client_tools::inspect::destination::Destination;
+use logd_client_tools::inspect::times;
 use logd_proto::record_batch::Record;
 use serde::Serialize;
 
@@ -18,7 +19,7 @@ use super::super::payload::{Excerpt, Format, Layout, Payload};
 use super::merge::Order;
 use super::query::{PAGE_RECORDS, Selection};
 use super::scan::{self, Outcome, Request, Stop};
-use super::topic;
+use super::topic::{self, Log};
 use crate::listing::ListQuery;
 use crate::render::{self, Notices, values};
 use crate::{Viewer, format};
@@ -107,15 +108,53 @@ fn select(query: &ListQuery, topic: &TopicInfo) -> Result<Selection, String> {
     Selection::parse(query, topic::partition_count(topic), &now)
 }
 
-/// The toolbar's parameters as a query string, with one of them replaced.
-fn link(query: &ListQuery, name: &str, value: &str) -> String {
-    let kept = PARAMETERS.iter().filter(|kept| **kept != name);
-    let kept = kept.filter_map(|kept| Some((*kept, query.get(kept)?)));
+/// The toolbar's parameters as a query string, with a cursor. With one, a relative time becomes absolute, so that all
+/// pages select the same records.
+fn link(query: &ListQuery, selection: &Selection, cursor: &str) -> String {
+    let time = selection
+        .time()
+        .filter(|_| !cursor.is_empty())
+        .and_then(times::utc);
+    let kept = PARAMETERS.iter().filter_map(|&name| match (name, &time) {
+        ("from", Some(time)) => Some((name, time.as_str())),
+        _ => Some((name, query.get(name)?)),
+    });
     let pairs = kept
-        .chain([(name, value)])
+        .chain([("cursor", cursor)])
         .filter(|(_, value)| !value.is_empty());
     let mut link = form_urlencoded::Serializer::for_suffix("?".to_owned(), 1);
     link.extend_pairs(pairs).finish()
+}
+
+/// The offsets to scan in each partition for which they are known.
+async fn ranges(
+    viewer: &Viewer,
+    notices: &Notices,
+    topic: &TopicInfo,
+    selection: &Selection,
+    logs: &BTreeMap<i32, Log>,
+) -> BTreeMap<i32, Range<i64>> {
+    let has_cursor = |index: &i32| selection.cursor.contains_key(index);
+    let counted = match selection.from {
+        Some((Destination::By(back), _)) if !logs.keys().all(has_cursor) => {
+            let new = logs.iter().filter(|(index, _)| !has_cursor(index));
+            let new = new
+                .map(|(index, log)| (*index, log.offsets.clone()))
+                .collect();
+            let (count, committed_only) = (back.saturating_neg(), selection.committed_only);
+            let starts = topic::starts_of_last(viewer, notices, topic, new, count, committed_only);
+            Some(starts.await.unwrap_or_default())
+        }
+        _ => None,
+    };
+    let ranges = logs.iter().filter_map(|(index, log)| {
+        let found = match &counted {
+            Some(starts) if !has_cursor(index) => Some(*starts.get(index)?),
+            _ => log.at_time,
+        };
+        Some((*index, selection.range(*index, &log.offsets, found)))
+    });
+    ranges.collect()
 }
 
 async fn read(
@@ -125,9 +164,10 @@ async fn read(
     selection: &Selection,
     ranges: &BTreeMap<i32, Range<i64>>,
 ) -> Outcome<RecordExcerpt> {
-    let filter = selection.filter.clone();
+    let (filter, timestamps) = (selection.filter.clone(), selection.timestamps());
     let select = move |partition, record: &Record<'_>| {
-        let is_match = filter.as_ref().is_none_or(|f| f.matches(record));
+        let is_match = timestamps.contains(&record.timestamp)
+            && filter.as_ref().is_none_or(|f| f.matches(record));
         is_match.then(|| RecordExcerpt::new(partition, record, &ROW))
     };
     let request = Request {
@@ -180,23 +220,15 @@ pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQu
     let form = BTreeMap::from(PARAMETERS.map(|name| (name, query.get(name).unwrap_or_default())));
     let may_produce =
         viewer.permits(Operation::Write, ResourceKind::Topic, &name) && !topic.internal;
+    let refuse = |error: String| {
+        let context = values! { name, form, may_produce, error };
+        render::page_with_status(&viewer, StatusCode::BAD_REQUEST, "records.html", context)
+    };
     let selection = match select(&query, &topic) {
         Ok(selection) => selection,
-        Err(error) => {
-            let context = values! { name, form, may_produce, error };
-            return render::page_with_status(
-                &viewer,
-                StatusCode::BAD_REQUEST,
-                "records.html",
-                context,
-            );
-        }
+        Err(error) => return refuse(error),
     };
-    let notices = Notices::default();
-    let time = match selection.from {
-        Some((Destination::Time(at), _)) => Some(at),
-        _ => None,
-    };
+    let (notices, time) = (Notices::default(), selection.time());
     let (partitions, committed_only) = (selection.partitions.clone(), selection.committed_only);
     let logs = topic::logs(
         &viewer,
@@ -207,10 +239,12 @@ pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQu
         time,
     )
     .await;
-    let ranges = logs
-        .iter()
-        .map(|(index, log)| (*index, selection.range(*index, &log.offsets, log.at_time)));
-    let ranges: BTreeMap<_, _> = ranges.collect();
+    if let Some((destination, text)) = &selection.from
+        && let Err(error) = destination.check(logs.values().map(|log| log.offsets.end))
+    {
+        return refuse(format!("“{text}” is not a position: {error}."));
+    }
+    let ranges = ranges(&viewer, &notices, &topic, &selection, &logs).await;
     let outcome = read(&viewer, &notices, &topic, &selection, &ranges).await;
 
     let is_newest_first = selection.order == Order::NewestFirst;
@@ -226,7 +260,16 @@ pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQu
         )
     });
     let positions: BTreeMap<_, _> = positions.collect();
-    let next = (remaining > 0).then(|| link(&query, "cursor", &selection.cursor_with(&positions)));
+    let next =
+        (remaining > 0).then(|| link(&query, &selection, &selection.cursor_with(&positions)));
+    // In a long log, a scan from the end takes many pages to reach an earlier time.
+    let at_time = positions.iter().map(|(index, position)| {
+        let at_time = logs.get(index).and_then(|log| log.at_time);
+        (*index, at_time.map_or(*position, |at| at.min(*position)))
+    });
+    let at_time: BTreeMap<_, _> = at_time.collect();
+    let skip = (is_newest_first && outcome.stop.is_some() && at_time != positions)
+        .then(|| link(&query, &selection, &selection.cursor_with(&at_time)));
     let may_read = !outcome
         .failures
         .iter()
@@ -235,19 +278,19 @@ pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQu
     let tail =
         (may_read && is_newest_first && is_first_page && selection.from.is_none()).then(|| {
             let ends = logs.iter().map(|(index, log)| (*index, log.offsets.end));
-            link(&query, "cursor", &selection.cursor_with(&ends.collect()))
+            link(&query, &selection, &selection.cursor_with(&ends.collect()))
         });
     let count = topic::partition_count(&topic);
     let is_limited = form["partition"].is_empty() && partitions.end < count;
     let context = values! {
-        name, form, may_produce, may_read, notices, next, tail, remaining, is_newest_first,
+        name, form, may_produce, may_read, notices, next, skip, tail, remaining, is_newest_first,
         rows => rows(&query, &outcome.records),
-        first => (!is_first_page).then(|| link(&query, "cursor", "")),
+        first => (!is_first_page).then(|| link(&query, &selection, "")),
         scanned => offset_count(ranges.values()) - remaining,
         scanned_bytes => outcome.bytes,
         stopped => outcome.stop.map(stop_reason),
         positions => outcome.stop.map(|_| Vec::from_iter(positions)),
-        is_complete => outcome.failures.is_empty() && logs.len() == partitions.len(),
+        is_complete => outcome.failures.is_empty() && ranges.len() == partitions.len(),
         is_empty => offset_count(logs.values().map(|log| &log.offsets)) == 0,
         limited_to => is_limited.then_some((partitions.end, count)),
         command => selection.command(&name, count),
@@ -309,7 +352,7 @@ pub(super) async fn tail(viewer: Viewer, Path(name): Path<String>, query: ListQu
         name, notices,
         rows => rows(&query, &outcome.records),
         skipped => offset_count(outcome.remaining.values()),
-        tail => link(&query, "cursor", &selection.cursor_with(&ends)),
+        tail => link(&query, &selection, &selection.cursor_with(&ends)),
     };
     render::page(&viewer, "records_tail.html", context)
 }

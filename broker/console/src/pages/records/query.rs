@@ -1,14 +1,13 @@
 //! Which records a URL selects. Pure.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use jiff::Zoned;
 use logd_client_tools::inspect::destination::Destination;
-use logd_client_tools::inspect::records::record_matches;
-use logd_proto::record_batch::Record;
-use regex::bytes::{Regex, RegexBuilder};
 
+use super::super::payload::Format;
+use super::filter::Filter;
 use super::merge::Order;
 use crate::format::{self, Command};
 use crate::listing::ListQuery;
@@ -16,7 +15,6 @@ use crate::listing::ListQuery;
 /// A cursor has an offset for each partition, and must fit into a URL that proxies accept.
 pub(super) const PARTITIONS_MAX: i32 = 200;
 pub(super) const PAGE_RECORDS: usize = 50;
-const FILTER_BYTES_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Selection {
@@ -41,7 +39,7 @@ impl Selection {
             match Destination::parse(text, now) {
                 Ok(Destination::By(1..)) | Err(_) => Err(format!(
                     "“{text}” is not a position. Use an offset, -N for N records before the end, or a time such as \
-                     -1h or 2026-12-17 10:00 (UTC)."
+                     -1h, 2026-12-17 10:00 (UTC) or @SECONDS since 1970."
                 )),
                 Ok(destination) => Ok((destination, text.to_owned())),
             }
@@ -55,18 +53,38 @@ impl Selection {
         let offsets = given("cursor").unwrap_or_default().split('.');
         let offsets = partitions.clone().zip(offsets);
         let cursor = offsets.filter_map(|(partition, text)| Some((partition, text.parse().ok()?)));
+        let format = Format::parse(query.get("format"));
         Ok(Selection {
             cursor: cursor.collect(),
             partitions,
             order,
             from,
-            filter: given("q").map(Filter::new).transpose()?,
+            filter: given("q")
+                .map(|text| Filter::new(text, format))
+                .transpose()?,
             committed_only: given("isolation") == Some("committed"),
         })
     }
 
-    /// The offsets of `log` that this page and later ones show. `at_time` is the partition's offset for a time in `from`.
-    pub fn range(&self, partition: i32, log: &Range<i64>, at_time: Option<i64>) -> Range<i64> {
+    pub fn time(&self) -> Option<i64> {
+        match self.from {
+            Some((Destination::Time(at), _)) => Some(at),
+            _ => None,
+        }
+    }
+
+    /// The timestamps of the records that are shown.
+    pub fn timestamps(&self) -> RangeInclusive<i64> {
+        match (self.time(), self.order) {
+            (None, _) => i64::MIN..=i64::MAX,
+            (Some(at), Order::OldestFirst) => at..=i64::MAX,
+            (Some(at), Order::NewestFirst) => i64::MIN..=at - 1,
+        }
+    }
+
+    /// The offsets of `log` that this page and later ones scan. `found` is the partition's offset for a time or a number
+    /// of records in `from`.
+    pub fn range(&self, partition: i32, log: &Range<i64>, found: Option<i64>) -> Range<i64> {
         let is_newest_first = self.order == Order::NewestFirst;
         let first = self
             .from
@@ -75,8 +93,9 @@ impl Selection {
                 Destination::Start => log.start,
                 Destination::End => log.end,
                 Destination::At(offset) => offset.saturating_add(is_newest_first.into()),
-                Destination::By(count) => log.end.saturating_add(count),
-                Destination::Time(_) => at_time.unwrap_or(log.end),
+                // Older records can follow the first one of that time.
+                Destination::Time(_) if is_newest_first => log.end,
+                Destination::By(_) | Destination::Time(_) => found.unwrap_or(log.end),
             });
         let position = self.cursor.get(&partition).copied().or(first);
         match position.map(|offset| offset.clamp(log.start, log.end)) {
@@ -151,35 +170,6 @@ fn partition_range(text: &str, count: i32) -> Result<Range<i32>, String> {
     }
 }
 
-/// Text to find, in any case.
-#[derive(Clone, Debug)]
-pub(super) struct Filter {
-    text: String,
-    regex: Regex,
-}
-
-impl Filter {
-    fn new(text: &str) -> Result<Filter, String> {
-        if text.len() > FILTER_BYTES_MAX {
-            return Err(format!(
-                "A filter can have at most {FILTER_BYTES_MAX} bytes."
-            ));
-        }
-        let built = RegexBuilder::new(&regex::escape(text))
-            .case_insensitive(true)
-            .build();
-        Ok(Filter {
-            text: text.to_owned(),
-            regex: built.map_err(|error| format!("This filter cannot be used: {error}."))?,
-        })
-    }
-
-    /// Whether the key, the value or a header contains the text.
-    pub fn matches(&self, record: &Record<'_>) -> bool {
-        record_matches(record, &self.regex)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -198,11 +188,12 @@ mod tests {
             ("from=-5", 95..100),
             ("from=3", 10..100),
             ("from=9223372036854775807&order=newest", 10..100),
-            ("from=-1h", 100..100),
+            ("from=-1h", 95..100),
+            ("from=-1h&order=newest", 10..100),
             ("cursor=1.20.3", 10..20),
             ("cursor=1..3&from=50", 50..100),
         ] {
-            let range = parse(query).unwrap().range(1, &(10..100), None);
+            let range = parse(query).unwrap().range(1, &(10..100), Some(95));
             assert_eq!(range, expected, "{query}");
         }
     }

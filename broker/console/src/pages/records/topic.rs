@@ -7,8 +7,9 @@ use axum::response::Response;
 use http::StatusCode;
 use logd_client_core::error::AdminError;
 use logd_client_core::{ErrorCode, OffsetAt, TopicInfo};
-use logd_client_tools::inspect::survey;
+use logd_client_tools::inspect::{last_records, survey};
 
+use super::scan;
 use crate::render::{self, Notices, SOURCE_TIMEOUT, SourceError};
 use crate::{Viewer, format};
 
@@ -69,7 +70,7 @@ pub(super) async fn logs(
     let (mut starts, mut ends, mut times) = tokio::join!(
         look_up(&keys, OffsetAt::Start),
         look_up(&keys, OffsetAt::End),
-        look_up(timed, OffsetAt::Timestamp(time.unwrap_or(0).max(0))),
+        look_up(timed, OffsetAt::Timestamp(time.unwrap_or(0))),
     );
     let (mut logs, mut failures) = (BTreeMap::new(), Vec::new());
     for key in &keys {
@@ -88,6 +89,37 @@ pub(super) async fn logs(
     }
     report_failures(notices, &failures);
     logs
+}
+
+/// Where the last `count` records of each log begin. If they cannot be counted, a notice says why.
+pub(super) async fn starts_of_last(
+    viewer: &Viewer,
+    notices: &Notices,
+    topic: &TopicInfo,
+    logs: BTreeMap<i32, Range<i64>>,
+    count: i64,
+    committed_only: bool,
+) -> Option<BTreeMap<i32, i64>> {
+    let Some(_permit) = scan::reader_permit().await else {
+        notices.warn(
+            "The last records were not counted, because this broker is busy with other scans.",
+        );
+        return None;
+    };
+    let admin = viewer.client().admin();
+    let starts = last_records::starts(
+        &admin,
+        topic,
+        logs,
+        count,
+        committed_only,
+        2 * SOURCE_TIMEOUT,
+    );
+    let what = format!(
+        "the last {}",
+        format::count(count.try_into().unwrap_or(usize::MAX), "record")
+    );
+    notices.load(&what, starts).await
 }
 
 pub(super) fn report_failures(notices: &Notices, failures: &[(i32, AdminError)]) {
