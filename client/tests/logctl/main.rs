@@ -43,6 +43,7 @@ mod records_read;
 mod replication_factor;
 mod sasl;
 mod secure;
+mod selections;
 mod share_groups;
 mod supervision;
 mod time_lag;
