@@ -1,0 +1,105 @@
+//! Converts the keys or values of one schema, with or without a registry's prefix.
+
+use crate::conversion::{Conversion, Framing};
+use crate::error::{Error, one_line};
+#[cfg(feature = "formats")]
+use crate::formats::{decoding, encoding};
+use crate::prefix;
+use crate::schema::{Format, Schema};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decoded {
+    /// One line of UTF-8.
+    pub json: Vec<u8>,
+    pub format: Format,
+    /// From the prefix.
+    pub schema_id: Option<u32>,
+}
+
+pub struct Decoder {
+    decode: Conversion,
+    format: Format,
+    name: String,
+    is_registered: bool,
+}
+
+impl Decoder {
+    /// `message` names a Protobuf message. The default is the one that a record's prefix names, or else the first.
+    pub fn new(schema: &Schema, message: Option<&str>) -> Result<Decoder, Error> {
+        Ok(Decoder {
+            decode: decoding(schema, message).map_err(|why| unusable(schema, &why))?,
+            format: schema.format,
+            name: schema.describe(),
+            is_registered: schema.id.is_some(),
+        })
+    }
+
+    /// Decodes a key or value. With a schema from a file, the prefix is optional. Avro data can look like a prefix,
+    /// so it is then read both ways, first with the prefix.
+    pub fn decode(&self, bytes: &[u8]) -> Result<Decoded, String> {
+        let decoded = match prefix::split(bytes) {
+            Some((id, data)) => match self.attempt(data, Some(id)) {
+                Err(why) if !self.is_registered => self.attempt(bytes, None).map_err(|_| why),
+                decoded => decoded,
+            },
+            None => self.attempt(bytes, None),
+        };
+        decoded.map_err(|why| one_line(format!("cannot decode it with {}: {why}", self.name)))
+    }
+
+    fn attempt(&self, data: &[u8], schema_id: Option<u32>) -> Result<Decoded, String> {
+        let framing = schema_id.map_or(Framing::Bare, |_| Framing::Prefixed);
+        let mut json = Vec::with_capacity((2 * data.len()).min(64 << 10));
+        (self.decode)(data, framing, &mut json)?;
+        Ok(Decoded {
+            json,
+            format: self.format,
+            schema_id,
+        })
+    }
+}
+
+pub struct Encoder {
+    encode: Conversion,
+    name: String,
+    schema_id: Option<u32>,
+}
+
+impl Encoder {
+    /// `message` names a Protobuf message. The default is the first.
+    pub fn new(schema: &Schema, message: Option<&str>) -> Result<Encoder, Error> {
+        Ok(Encoder {
+            encode: encoding(schema, message).map_err(|why| unusable(schema, &why))?,
+            name: schema.describe(),
+            schema_id: schema.id,
+        })
+    }
+
+    /// Encodes JSON as a key or value, which has a prefix if the schema is from a registry.
+    pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+        let (mut bytes, mut framing) = (Vec::new(), Framing::Bare);
+        if let Some(id) = self.schema_id {
+            prefix::write(id, &mut bytes);
+            framing = Framing::Prefixed;
+        }
+        match (self.encode)(json, framing, &mut bytes) {
+            Ok(()) => Ok(bytes),
+            Err(why) => Err(one_line(format!("does not fit {}: {why}", self.name))),
+        }
+    }
+}
+
+fn unusable(schema: &Schema, why: &str) -> Error {
+    Error::invalid(format!("cannot use {}: {why}", schema.describe()))
+}
+
+pub(crate) const NO_FORMATS: &str =
+    "this program was built without the cargo feature `schemas`; use a default build";
+
+#[cfg(not(feature = "formats"))]
+fn decoding(_: &Schema, _: Option<&str>) -> Result<Conversion, String> {
+    Err(NO_FORMATS.to_owned())
+}
+
+#[cfg(not(feature = "formats"))]
+use decoding as encoding;

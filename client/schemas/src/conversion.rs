@@ -1,0 +1,12 @@
+//! What a format provides for each direction.
+
+/// Appends the converted bytes, or returns the reason why it cannot.
+pub(crate) type Conversion =
+    Box<dyn Fn(&[u8], Framing, &mut Vec<u8>) -> Result<(), String> + Send + Sync>;
+
+/// Whether the data follows a registry's prefix. If so, a Protobuf message starts with its message indexes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Framing {
+    Prefixed,
+    Bare,
+}

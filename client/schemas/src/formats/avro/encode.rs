@@ -1,0 +1,327 @@
+//! Encodes JSON as Avro. The library's serializer chooses a union's branch by static names, which a schema that is
+//! loaded at run time does not have.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+
+use super::super::decimal::Decimal;
+use super::super::json::{self, Json};
+use super::schema::{AvroSchema, DecimalType, Field, Kind, Type};
+use super::time::Time;
+use crate::limits::{DEPTH_MAX, ENCODED_VALUES_MAX, JSON_BYTES_MAX};
+
+/// Trying the branches of nested unions can take exponential time.
+const STEPS_MAX: usize = 4 * ENCODED_VALUES_MAX;
+
+pub(in crate::formats) fn encode(
+    schema: &AvroSchema,
+    json: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), String> {
+    let json = Json::parse(json, ENCODED_VALUES_MAX)?;
+    let mut writer = Writer {
+        types: &schema.types,
+        out,
+        steps: 0,
+        exceeded: None,
+    };
+    let written = writer.write(0, &json, Context::default());
+    match (writer.exceeded, written) {
+        (Some(limit), _) => Err(limit),
+        (None, Ok(())) => Ok(()),
+        (None, Err(Mismatch { path, why })) if path.is_empty() => Err(why),
+        (None, Err(Mismatch { path, why })) => Err(format!("at {path}: {why}")),
+    }
+}
+
+struct Mismatch {
+    /// Such as `.items[2].price`.
+    path: String,
+    why: String,
+}
+
+impl Mismatch {
+    fn inside(mut self, step: String) -> Mismatch {
+        self.path.insert_str(0, &step);
+        self
+    }
+}
+
+impl From<String> for Mismatch {
+    fn from(why: String) -> Mismatch {
+        let path = String::new();
+        Mismatch { path, why }
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+struct Context {
+    /// Also counts unions.
+    depth: usize,
+    /// A schema's default has bytes as Latin-1, also those of a decimal.
+    is_default: bool,
+}
+
+struct Writer<'a> {
+    types: &'a [Type],
+    out: &'a mut Vec<u8>,
+    steps: usize,
+    /// Once a limit is exceeded, no other branch of a union is tried.
+    exceeded: Option<String>,
+}
+
+impl Writer<'_> {
+    fn write(&mut self, index: usize, json: &Json, mut context: Context) -> Result<(), Mismatch> {
+        context.depth += 1;
+        self.check_limits(context.depth)?;
+        let expected = &self.types[index];
+        match (&expected.kind, json) {
+            (Kind::Null, Json::Null) => {}
+            (Kind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
+            (Kind::Int(time), _) => {
+                let number = integer(json, *time).filter(|number| i32::try_from(*number).is_ok());
+                self.long(number.ok_or_else(|| not_an_integer(32, *time, json))?);
+            }
+            (Kind::Long(time), _) => {
+                self.long(integer(json, *time).ok_or_else(|| not_an_integer(64, *time, json))?);
+            }
+            (Kind::Float, _) => self.out.extend(float(json, f32::is_finite)?.to_le_bytes()),
+            (Kind::Double, _) => self.out.extend(float(json, f64::is_finite)?.to_le_bytes()),
+            (Kind::String, Json::String(text)) => self.bytes(text.as_bytes()),
+            (Kind::Bytes { size, decimal }, _) => {
+                let bytes = binary(json, *size, *decimal, context.is_default)?;
+                match size {
+                    Some(_) => self.out.extend(bytes),
+                    None => self.bytes(&bytes),
+                }
+            }
+            (Kind::Enum(symbols), _) => {
+                let is_named = |symbol| matches!(json, Json::String(text) if text == symbol);
+                let position = symbols.iter().position(is_named);
+                let wrong = || unexpected(&format!("one of {}", symbols.join(", ")), json);
+                self.length(position.ok_or_else(wrong)?);
+            }
+            (Kind::Array(item_type), Json::Array(items)) => {
+                self.start_block(items.len());
+                for (position, item) in items.iter().enumerate() {
+                    let written = self.write(*item_type, item, context);
+                    written.map_err(|mismatch| mismatch.inside(format!("[{position}]")))?;
+                }
+                self.length(0);
+            }
+            (Kind::Map(value_type), Json::Object(entries)) => {
+                self.start_block(entries.len());
+                for (key, value) in entries {
+                    self.bytes(key.as_bytes());
+                    let written = self.write(*value_type, value, context);
+                    written.map_err(|mismatch| mismatch.inside(format!("[{key:?}]")))?;
+                }
+                self.length(0);
+            }
+            (Kind::Record(fields) | Kind::VariableScaleDecimal(fields), Json::Object(entries)) => {
+                self.record(fields, entries, context)?;
+            }
+            (Kind::VariableScaleDecimal(_), _) => {
+                let decimal = json.text().and_then(Decimal::parse);
+                let decimal = decimal.ok_or_else(|| unexpected("a decimal", json))?;
+                self.long(decimal.scale.into());
+                self.bytes(&decimal.to_bytes());
+            }
+            (
+                Kind::Union {
+                    branches,
+                    is_tagged,
+                },
+                _,
+            ) => self.union(branches, *is_tagged, json, context)?,
+            _ => return Err(unexpected(&expected.name, json).into()),
+        }
+        Ok(())
+    }
+
+    fn check_limits(&mut self, depth: usize) -> Result<(), String> {
+        self.steps += 1;
+        if self.exceeded.is_none() {
+            self.exceeded = match () {
+                () if depth > 2 * DEPTH_MAX + 2 => Some(json::too_deep()),
+                () if self.out.len() > JSON_BYTES_MAX => Some(json::too_large()),
+                () if self.steps > STEPS_MAX => Some(
+                    "finding the branches of its unions takes too long; name them: {\"TYPE\": value}".to_owned(),
+                ),
+                () => None,
+            };
+        }
+        self.exceeded.clone().map_or(Ok(()), Err)
+    }
+
+    fn record(
+        &mut self,
+        fields: &[Field],
+        entries: &[(String, Json)],
+        context: Context,
+    ) -> Result<(), Mismatch> {
+        let mut values = vec![None; fields.len()];
+        for (name, value) in entries {
+            let position = fields.iter().position(|field| field.name == *name);
+            let position = position.ok_or_else(|| format!("the schema has no field {name:?}"))?;
+            if values[position].replace(value).is_some() {
+                return Err(format!("the field {name:?} appears twice").into());
+            }
+        }
+        for (field, value) in fields.iter().zip(values) {
+            let name = &field.name;
+            let is_default = context.is_default || value.is_none();
+            let value = value.or(field.default.as_ref());
+            let value = value.ok_or_else(|| format!("the field {name:?} is missing"))?;
+            let context = Context {
+                is_default,
+                ..context
+            };
+            let written = self.write(field.type_index, value, context);
+            written.map_err(|mismatch| mismatch.inside(format!(".{name}")))?;
+        }
+        Ok(())
+    }
+
+    /// Takes the branch that `{"TYPE": value}` names, or the first that the value fits.
+    fn union(
+        &mut self,
+        branches: &[usize],
+        is_tagged: bool,
+        json: &Json,
+        context: Context,
+    ) -> Result<(), Mismatch> {
+        let types = self.types;
+        let named = match json {
+            Json::Object(entries) if entries.len() == 1 && !context.is_default => {
+                let (name, value) = &entries[0];
+                let position = branches.iter().position(|i| types[*i].name == *name);
+                position.map(|position| (position, value))
+            }
+            _ => None,
+        };
+        let may_fit = |position: &usize| {
+            matches!(types[branches[*position]].kind, Kind::Null) == matches!(json, Json::Null)
+        };
+        let plain = (0..branches.len()).filter(may_fit).map(|at| (at, json));
+        // The form that decoding writes comes first, so that it always returns to the same branch.
+        let (first, last) = if is_tagged {
+            (named, None)
+        } else {
+            (None, named)
+        };
+        let (start, mut first_mismatch) = (self.out.len(), None);
+        for (position, value) in first.into_iter().chain(plain).chain(last) {
+            self.length(position);
+            match self.write(branches[position], value, context) {
+                Ok(()) => return Ok(()),
+                Err(mismatch) => first_mismatch = first_mismatch.or(Some(mismatch)),
+            }
+            self.out.truncate(start);
+        }
+        match first_mismatch {
+            Some(mismatch) if !is_tagged || named.is_some() => Err(mismatch),
+            _ => {
+                let names = Vec::from_iter(branches.iter().map(|i| types[*i].name.as_str()));
+                Err(unexpected(&names.join(" or "), json).into())
+            }
+        }
+    }
+
+    fn start_block(&mut self, items: usize) {
+        if items > 0 {
+            self.length(items);
+        }
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) {
+        self.length(bytes.len());
+        self.out.extend_from_slice(bytes);
+    }
+
+    fn length(&mut self, length: usize) {
+        self.long(length as i64);
+    }
+
+    /// The same zigzag encoding as Protobuf's `sint64`.
+    fn long(&mut self, value: i64) {
+        prost::encoding::encode_varint(((value << 1) ^ (value >> 63)).cast_unsigned(), self.out);
+    }
+}
+
+fn unexpected(expected: &str, json: &Json) -> String {
+    let found = match json {
+        Json::Null => "null".to_owned(),
+        Json::Bool(value) => value.to_string(),
+        Json::Number(digits) => format!("{digits:.60}"),
+        Json::String(text) => format!("\"{text:.60}\""),
+        Json::Array(_) => "an array".to_owned(),
+        Json::Object(_) => "an object".to_owned(),
+    };
+    format!("expected {expected:.200}, found {found}")
+}
+
+fn integer(json: &Json, time: Option<Time>) -> Option<i64> {
+    match json {
+        Json::Number(digits) => digits.parse().ok(),
+        Json::String(text) => time?.parse(text),
+        _ => None,
+    }
+}
+
+fn not_an_integer(bits: u8, time: Option<Time>, json: &Json) -> String {
+    let text = time.map(|time| format!(" or text like \"{}\"", time.example()));
+    let expected = format!("a {bits}-bit integer{}", text.unwrap_or_default());
+    unexpected(&expected, json)
+}
+
+fn float<T: Copy + std::str::FromStr>(json: &Json, is_finite: fn(T) -> bool) -> Result<T, String> {
+    let number = match json {
+        Json::Number(digits) => digits.parse().ok().filter(|number| is_finite(*number)),
+        Json::String(text) if ["NaN", "Infinity", "-Infinity"].contains(&text.as_str()) => {
+            text.parse().ok()
+        }
+        _ => None,
+    };
+    number.ok_or_else(|| unexpected(&format!("a {}-bit float", 8 * size_of::<T>()), json))
+}
+
+/// The content of a bytes or fixed type.
+fn binary(
+    json: &Json,
+    size: Option<usize>,
+    decimal: Option<DecimalType>,
+    is_default: bool,
+) -> Result<Vec<u8>, String> {
+    let bytes = match (json, decimal) {
+        (Json::String(text), _) if is_default => text.chars().map(|c| c.try_into().ok()).collect(),
+        (_, Some(decimal)) => return unscaled(json, size, decimal),
+        (Json::String(text), None) => BASE64.decode(text).ok(),
+        _ => None,
+    };
+    let bytes = bytes.filter(|bytes: &Vec<u8>| size.is_none_or(|size| size == bytes.len()));
+    bytes.ok_or_else(|| match size {
+        Some(size) => unexpected(&format!("{size} bytes in base64"), json),
+        None => unexpected("bytes in base64", json),
+    })
+}
+
+fn unscaled(json: &Json, size: Option<usize>, of: DecimalType) -> Result<Vec<u8>, String> {
+    let DecimalType { precision, scale } = of;
+    let decimal = json.text().and_then(Decimal::parse);
+    let decimal = decimal.and_then(|decimal| decimal.with_scale(scale));
+    let decimal = decimal.filter(|decimal| decimal.precision() <= precision);
+    let expected =
+        format!("a decimal with up to {precision} digits, {scale} of them after the point");
+    let bytes = decimal
+        .ok_or_else(|| unexpected(&expected, json))?
+        .to_bytes();
+    let size = size.unwrap_or(bytes.len());
+    if !(bytes.len()..=JSON_BYTES_MAX).contains(&size) {
+        return Err(unexpected(&format!("a decimal of {size} bytes"), json));
+    }
+    let is_negative = bytes.first().is_some_and(|first| *first >= 0x80);
+    let mut extended = vec![if is_negative { 0xff } else { 0 }; size - bytes.len()];
+    extended.extend(bytes);
+    Ok(extended)
+}

@@ -1,0 +1,14 @@
+//! Avro's binary encoding as JSON.
+//!
+//! A union is its plain value if it has at most one branch besides null, and otherwise `{"TYPE": value}`. Bytes are
+//! base64. Decimals, dates and times are strings.
+
+mod decode;
+mod encode;
+mod prepare;
+mod schema;
+mod time;
+
+pub(super) use decode::decode;
+pub(super) use encode::encode;
+pub(super) use schema::AvroSchema;

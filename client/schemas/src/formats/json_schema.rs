@@ -1,0 +1,108 @@
+//! Validates JSON against a JSON Schema.
+
+use std::error::Error;
+
+use boon::{Compiler, Draft, SchemaIndex, Schemas, UrlLoader};
+use serde_json::Value;
+use url::Url;
+
+use super::json::Json;
+use crate::limits::ENCODED_VALUES_MAX;
+use crate::schema::{Reference, Schema, read_text};
+
+/// The base of relative references in a schema that has neither a file nor an `$id`.
+const REGISTRY_BASE: &str = "registry:///";
+
+/// The library takes about 12 KB for each subschema on the way to a value. Unused stack is only address space.
+const STACK_BYTES: usize = 256 << 20;
+
+pub(super) struct Validator {
+    schemas: Schemas,
+    root: SchemaIndex,
+}
+
+impl Validator {
+    pub fn compile(schema: &Schema) -> Result<Validator, String> {
+        with_large_stack(|| Validator::compile_here(schema))
+    }
+
+    fn compile_here(schema: &Schema) -> Result<Validator, String> {
+        let location = match &schema.file {
+            Some(file) => {
+                let path = file.canonicalize().map_err(|error| error.to_string())?;
+                let url = Url::from_file_path(path).map_err(|()| "its path is not a URL")?;
+                url.into()
+            }
+            None => REGISTRY_BASE.to_owned(),
+        };
+        let mut compiler = Compiler::new();
+        // As in Confluent's registry.
+        compiler.set_default_draft(Draft::V7);
+        compiler.use_loader(Box::new(Loader {
+            references: schema.references.clone(),
+            may_read_files: schema.file.is_some(),
+        }));
+        let root = serde_json::from_str(&schema.text);
+        let root = root.map_err(|error| format!("it is not JSON: {error}"))?;
+        let mut schemas = Schemas::new();
+        let describe = |error| joined(&format!("{error:#}"));
+        compiler.add_resource(&location, root).map_err(describe)?;
+        let root = compiler.compile(&location, &mut schemas);
+        let root = root.map_err(describe)?;
+        Ok(Validator { schemas, root })
+    }
+
+    pub fn validate(&self, json: &[u8]) -> Result<(), String> {
+        let value = Json::parse(json, ENCODED_VALUES_MAX)?.into_value()?;
+        with_large_stack(|| {
+            self.schemas.validate(&value, self.root).map_err(|error| {
+                // The first line only names the schema.
+                let text = error.to_string();
+                joined(text.split_once('\n').map_or(&text, |(_, causes)| causes))
+            })
+        })
+    }
+}
+
+fn with_large_stack<T: Send>(work: impl FnOnce() -> Result<T, String> + Send) -> Result<T, String> {
+    std::thread::scope(|scope| {
+        let builder = std::thread::Builder::new().stack_size(STACK_BYTES);
+        let thread = builder.spawn_scoped(scope, work);
+        let thread = thread.map_err(|error| format!("cannot start a thread: {error}"))?;
+        thread.join().map_err(|_| "the validator has failed")?
+    })
+}
+
+/// The library's nested list as one line.
+fn joined(list: &str) -> String {
+    let lines = list.lines().map(|line| line.trim_start_matches([' ', '-']));
+    Vec::from_iter(lines).join("; ")
+}
+
+/// Replaces the library's loader, which would let any schema read files. Opens no connection.
+struct Loader {
+    references: Vec<Reference>,
+    may_read_files: bool,
+}
+
+impl UrlLoader for Loader {
+    fn load(&self, url: &str) -> Result<Value, Box<dyn Error>> {
+        // A relative name has been resolved against the URL of the schema that uses it.
+        let is_named = |reference: &&Reference| {
+            let name = reference.name.trim_start_matches(['.', '/']);
+            url == reference.name || url.strip_suffix(name).is_some_and(|s| s.ends_with('/'))
+        };
+        let named = self.references.iter().filter(is_named);
+        if let Some(reference) = named.max_by_key(|reference| reference.name.len()) {
+            return Ok(serde_json::from_str(&reference.text)?);
+        }
+        let parsed = Url::parse(url)?;
+        match parsed.to_file_path() {
+            Ok(path) if self.may_read_files && parsed.scheme() == "file" => {
+                Ok(serde_json::from_str(&read_text(&path)?)?)
+            }
+            _ if self.may_read_files => Err("only local files can be referenced".into()),
+            _ => Err("it is not among the schema's references in the registry".into()),
+        }
+    }
+}

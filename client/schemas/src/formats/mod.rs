@@ -1,0 +1,56 @@
+//! The three formats. Their errors are reasons without a subject, which the caller adds.
+
+mod avro;
+mod decimal;
+mod json;
+mod json_schema;
+mod protobuf;
+
+use crate::conversion::Conversion;
+use crate::schema::{Format, Schema};
+
+pub(crate) fn decoding(schema: &Schema, message: Option<&str>) -> Result<Conversion, String> {
+    check_message(schema, message)?;
+    Ok(match schema.format {
+        Format::Avro => {
+            let schema = avro::AvroSchema::parse(schema)?;
+            Box::new(move |data, _, out| avro::decode(&schema, data, out))
+        }
+        Format::Protobuf => {
+            let messages = protobuf::Messages::compile(schema, message)?;
+            Box::new(move |data, framing, out| messages.decode(data, framing, out))
+        }
+        Format::JsonSchema => Box::new(|data, _, out| json::compact(data, out)),
+    })
+}
+
+pub(crate) fn encoding(schema: &Schema, message: Option<&str>) -> Result<Conversion, String> {
+    check_message(schema, message)?;
+    Ok(match schema.format {
+        Format::Avro => {
+            let schema = avro::AvroSchema::parse(schema)?;
+            Box::new(move |json, _, out| avro::encode(&schema, json, out))
+        }
+        Format::Protobuf => {
+            let messages = protobuf::Messages::compile(schema, message)?;
+            Box::new(move |json, framing, out| messages.encode(json, framing, out))
+        }
+        Format::JsonSchema => {
+            let validator = json_schema::Validator::compile(schema)?;
+            Box::new(move |json, _, out| {
+                validator.validate(json)?;
+                json::compact(json, out)
+            })
+        }
+    })
+}
+
+fn check_message(schema: &Schema, message: Option<&str>) -> Result<(), String> {
+    match message.is_some() && schema.format != Format::Protobuf {
+        true => Err(format!(
+            "it is {}, and only Protobuf has messages to choose from",
+            schema.format.title()
+        )),
+        false => Ok(()),
+    }
+}

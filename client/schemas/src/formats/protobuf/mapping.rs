@@ -1,0 +1,104 @@
+//! Where our JSON differs from the library's: Confluent's decimals are strings, maps are sorted, and no 64-bit integer
+//! passes through a double.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use prost_reflect::{Kind, MessageDescriptor};
+
+use super::super::decimal::Decimal;
+use super::super::json::Json;
+
+const DECIMAL: &str = "confluent.type.Decimal";
+
+type Change = fn(&mut Json, &Kind) -> Result<(), String>;
+
+pub(super) fn after_decoding(json: &mut Json, message: MessageDescriptor) -> Result<(), String> {
+    visit(json, &Kind::Message(message), |json, kind| {
+        let text = |field| json.get(field)?.text();
+        if is_message(kind, &[DECIMAL])
+            && let Some(bytes) = text("value").and_then(|text| BASE64.decode(text).ok())
+            && let Some(scale) = text("scale").and_then(|text| text.parse().ok())
+        {
+            *json = Json::String(Decimal::from_bytes(&bytes, scale)?.to_string());
+        }
+        Ok(())
+    })
+}
+
+pub(super) fn before_encoding(json: &mut Json, message: MessageDescriptor) -> Result<(), String> {
+    visit(json, &Kind::Message(message), |json, kind| {
+        let Some(text) = json.text() else {
+            return Ok(());
+        };
+        if is_message(kind, &[DECIMAL]) {
+            let decimal = Decimal::parse(text);
+            let decimal = decimal.ok_or_else(|| format!("\"{text:.60}\" is not a decimal"))?;
+            *json = Json::Object(vec![
+                (
+                    "value".into(),
+                    Json::String(BASE64.encode(decimal.to_bytes())),
+                ),
+                (
+                    "precision".into(),
+                    Json::Number(decimal.precision().to_string()),
+                ),
+                ("scale".into(), Json::Number(decimal.scale.to_string())),
+            ]);
+        } else if has_64_bits(kind) {
+            *json = Json::String(text.to_owned());
+        }
+        Ok(())
+    })
+}
+
+fn is_message(kind: &Kind, names: &[&str]) -> bool {
+    let message = kind.as_message();
+    message.is_some_and(|message| names.contains(&message.full_name()))
+}
+
+fn has_64_bits(kind: &Kind) -> bool {
+    let wrappers = ["google.protobuf.Int64Value", "google.protobuf.UInt64Value"];
+    matches!(
+        kind,
+        Kind::Int64 | Kind::Uint64 | Kind::Sint64 | Kind::Fixed64 | Kind::Sfixed64
+    ) || is_message(kind, &wrappers)
+}
+
+/// Applies `change` to a value and to all values in it. What does not fit the schema is left to the library.
+fn visit(json: &mut Json, kind: &Kind, change: Change) -> Result<(), String> {
+    change(json, kind)?;
+    let (Json::Object(entries), Kind::Message(message)) = (json, kind) else {
+        return Ok(());
+    };
+    // The keys of a `Struct` or an `Any` are not its fields.
+    if message.package_name() == "google.protobuf" {
+        return Ok(());
+    }
+    for (name, value) in entries {
+        let field = message.get_field_by_json_name(name);
+        let Some(field) = field.or_else(|| message.get_field_by_name(name)) else {
+            continue;
+        };
+        match (value, field.kind()) {
+            (Json::Object(map), Kind::Message(entry)) if field.is_map() => {
+                let mut sorted = BTreeMap::new();
+                for (key, mut value) in map.drain(..) {
+                    visit(&mut value, &entry.map_entry_value_field().kind(), change)?;
+                    if sorted.insert(key, value).is_some() {
+                        return Err(format!("a key of the map {name:?} appears twice"));
+                    }
+                }
+                map.extend(sorted);
+            }
+            (Json::Array(items), kind) if field.is_list() => {
+                for item in items {
+                    visit(item, &kind, change)?;
+                }
+            }
+            (value, kind) => visit(value, &kind, change)?,
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! Protobuf messages in their standard JSON mapping, with declared field names and with default values.
+
+mod builtin;
+mod compile;
+mod indexes;
+mod limits;
+mod mapping;
+
+use prost::Message;
+use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, SerializeOptions};
+
+use super::json::{self, Json};
+use crate::conversion::Framing;
+use crate::limits::{ENCODED_VALUES_MAX, JSON_BYTES_MAX, PROTOBUF_VALUES_MAX};
+use crate::schema::Schema;
+
+const JSON_OPTIONS: SerializeOptions = SerializeOptions::new()
+    .use_proto_field_name(true)
+    .skip_default_fields(false);
+
+/// The messages of one `.proto` file.
+pub(super) struct Messages {
+    file: FileDescriptor,
+    /// The one that the user named, or the first.
+    chosen: MessageDescriptor,
+    /// Whether the user's choice overrides a record's message indexes.
+    is_named: bool,
+}
+
+impl Messages {
+    pub fn compile(schema: &Schema, name: Option<&str>) -> Result<Messages, String> {
+        let file = compile::compile(schema)?;
+        let chosen = match name {
+            Some(name) => find(&file, name)?,
+            None => file.messages().next().ok_or("it declares no message")?,
+        };
+        Ok(Messages {
+            file,
+            chosen,
+            is_named: name.is_some(),
+        })
+    }
+
+    pub fn decode(
+        &self,
+        mut data: &[u8],
+        framing: Framing,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let mut descriptor = self.chosen.clone();
+        if framing == Framing::Prefixed {
+            let indexes = indexes::read(&mut data)?;
+            if !self.is_named {
+                descriptor = indexes::resolve(&self.file, &indexes)?;
+            }
+        }
+        limits::check(&descriptor, data)?;
+        let message = DynamicMessage::decode(descriptor.clone(), data);
+        let message = message.map_err(|error| error.to_string())?;
+        let mut serializer = limits::json_serializer();
+        let written = message.serialize_with_options(&mut serializer, &JSON_OPTIONS);
+        written.map_err(|error| error.to_string())?;
+        drop(message);
+        let mut json = Json::parse(&serializer.into_inner().0, PROTOBUF_VALUES_MAX)?;
+        mapping::after_decoding(&mut json, descriptor)?;
+        json.write(out);
+        match out.len() > JSON_BYTES_MAX {
+            true => Err(json::too_large()),
+            false => Ok(()),
+        }
+    }
+
+    pub fn encode(&self, json: &[u8], framing: Framing, out: &mut Vec<u8>) -> Result<(), String> {
+        let mut json = Json::parse(json, ENCODED_VALUES_MAX)?;
+        mapping::before_encoding(&mut json, self.chosen.clone())?;
+        let message = DynamicMessage::deserialize(self.chosen.clone(), json.into_value()?);
+        let message = message.map_err(|error| error.to_string())?;
+        if framing == Framing::Prefixed {
+            indexes::write(&self.chosen, out);
+        }
+        message.encode(out).map_err(|error| error.to_string())
+    }
+}
+
+/// Finds a message of the file by its name, with or without the package.
+fn find(file: &FileDescriptor, name: &str) -> Result<MessageDescriptor, String> {
+    let qualified = format!("{}.{name}", file.package_name());
+    let all = file.parent_pool().all_messages();
+    let own = all.filter(|message| message.parent_file() == *file && !message.is_map_entry());
+    let mut names = Vec::new();
+    for message in own {
+        if [name, &qualified].contains(&message.full_name()) {
+            return Ok(message);
+        }
+        names.push(message.full_name().to_owned());
+    }
+    Err(format!(
+        "it has no message {name:?}; choose from {}",
+        names.join(", ")
+    ))
+}

@@ -1,0 +1,21 @@
+//! Converts Avro, Protobuf and JSON Schema records to JSON and back, with schemas from a registry or a file.
+//! Shared by `logctl` and the web console. Not a stable interface.
+//!
+//! Records and schemas are untrusted: whatever they declare, a conversion stays within [`limits`].
+
+pub mod limits;
+
+mod codec;
+mod conversion;
+mod error;
+#[cfg(feature = "formats")]
+mod formats;
+mod prefix;
+mod registry;
+mod schema;
+
+pub use codec::{Decoded, Decoder, Encoder};
+pub use error::Error;
+pub use prefix::schema_id;
+pub use registry::{Registry, RegistrySettings};
+pub use schema::{Format, Reference, Schema};

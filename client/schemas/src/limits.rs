@@ -1,0 +1,19 @@
+//! The limits of schemas and records. `docs/schemas.md` states them.
+
+/// Levels of objects and arrays in a record's JSON.
+pub const DEPTH_MAX: usize = 64;
+
+/// The size of a record's JSON.
+pub const JSON_BYTES_MAX: usize = 16 << 20;
+
+/// Values in a decoded Protobuf record. Unlike Avro, it is built in memory, with up to 700 bytes for each value.
+pub const PROTOBUF_VALUES_MAX: usize = 100_000;
+
+/// Values in the JSON that is encoded as one record.
+pub const ENCODED_VALUES_MAX: usize = 1_000_000;
+
+/// The size of a schema with all that it refers to.
+pub const SCHEMA_BYTES_MAX: usize = 2 << 20;
+
+/// Other schemas that a schema refers to, directly or not.
+pub const REFERENCES_MAX: usize = 100;

@@ -1,0 +1,272 @@
+//! The two requests of Confluent's REST API that read a schema. They go only to the configured URL: no redirect is
+//! followed, and a reference is always a subject of the same registry.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use logd_client_core::Tls;
+use logd_client_tools::properties::http::{self, HttpError, SendError, StatusCode};
+use logd_crypto::Secret;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use url::{Host, Url};
+
+use crate::error::{Error, one_line};
+use crate::limits::SCHEMA_BYTES_MAX;
+use crate::schema::{Format, Schema};
+
+/// A response has the schema as a JSON string, with escapes.
+const RESPONSE_MIB_MAX: usize = 2 * (SCHEMA_BYTES_MAX >> 20);
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+#[derive(Clone, Debug)]
+pub struct RegistrySettings {
+    pub url: String,
+    /// The user name and the password file for basic authentication.
+    pub login: Option<(String, PathBuf)>,
+    /// A file of CA certificates, or a directory that also has a client certificate. `None`: the system's CAs.
+    pub tls: Option<PathBuf>,
+    /// Whether a password may go to an `http` URL beyond loopback.
+    pub allow_cleartext: bool,
+    /// For one schema with its references, including retries.
+    pub timeout: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Resource {
+    Id(u32),
+    /// `None` is the latest version.
+    Version {
+        subject: String,
+        version: Option<u32>,
+    },
+}
+
+impl fmt::Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Resource::Id(id) => write!(f, "schema {id}"),
+            Resource::Version { subject, version } => match version {
+                Some(version) => write!(f, "version {version} of subject {subject:?}"),
+                None => write!(f, "subject {subject:?}"),
+            },
+        }
+    }
+}
+
+impl Resource {
+    fn path(&self) -> String {
+        match self {
+            Resource::Id(id) => format!("schemas/ids/{id}"),
+            Resource::Version { subject, version } => {
+                let subject = utf8_percent_encode(subject, ESCAPED);
+                match version {
+                    // Old records can refer to a version that has been soft-deleted.
+                    Some(version) => format!("subjects/{subject}/versions/{version}?deleted=true"),
+                    None => format!("subjects/{subject}/versions/latest"),
+                }
+            }
+        }
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Document {
+    #[serde(rename = "schema")]
+    pub text: String,
+    /// Only in the response for a subject.
+    pub id: Option<u32>,
+    #[serde(rename = "schemaType")]
+    format: Option<String>,
+    references: Option<Vec<Link>>,
+    /// The size of the response.
+    #[serde(skip)]
+    pub bytes: usize,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct Link {
+    pub name: String,
+    subject: String,
+    /// -1 is the latest.
+    version: i64,
+}
+
+impl Link {
+    pub fn resource(&self) -> Resource {
+        Resource::Version {
+            subject: self.subject.clone(),
+            version: self.version.try_into().ok(),
+        }
+    }
+}
+
+impl Document {
+    pub fn links(&self) -> &[Link] {
+        self.references.as_deref().unwrap_or_default()
+    }
+
+    /// The schema without its references.
+    pub fn schema(&self, id: u32) -> Result<Schema, Error> {
+        let format = match self.format.as_deref() {
+            None | Some("AVRO") => Format::Avro,
+            Some("PROTOBUF") => Format::Protobuf,
+            Some("JSON") => Format::JsonSchema,
+            Some(other) => {
+                let why = format!("cannot use schema {id}: its type {other:?} is not supported");
+                return Err(Error::invalid(why));
+            }
+        };
+        Ok(Schema {
+            format,
+            text: self.text.clone(),
+            references: Vec::new(),
+            id: Some(id),
+            file: None,
+        })
+    }
+}
+
+#[derive(Deserialize)]
+struct ErrorResponse {
+    error_code: u32,
+}
+
+/// Not `Debug`, because a header has the password.
+pub(super) struct Api {
+    url: Url,
+    tls: Option<Tls>,
+    headers: Vec<(&'static str, String)>,
+    timeout: Duration,
+}
+
+impl Api {
+    pub fn new(settings: RegistrySettings) -> Result<Api, Error> {
+        let refused = |why: String| Error::Refused(one_line(why));
+        // The URL is not quoted, because it may contain a password.
+        let url = checked_url(&settings)
+            .map_err(|why| refused(format!("invalid schema registry URL: {why}")))?;
+        let tls = match &settings.tls {
+            Some(path) => Some(Tls::read(path)),
+            None => (url.scheme() == "https").then(Tls::from_system_roots),
+        };
+        let tls = tls
+            .transpose()
+            .map_err(|error| refused(format!("TLS for the schema registry: {error}")))?;
+        let accepted = "application/vnd.schemaregistry.v1+json, application/json";
+        let mut headers = vec![("accept", accepted.to_owned())];
+        if let Some((user, file)) = &settings.login {
+            let password = Secret::read(file)
+                .map_err(|error| refused(format!("password file {}: {error}", file.display())))?;
+            let login = BASE64.encode(format!("{user}:{}", password.expose()));
+            headers.push(("authorization", format!("Basic {login}")));
+        }
+        Ok(Api {
+            url,
+            tls,
+            headers,
+            timeout: settings.timeout,
+        })
+    }
+
+    pub async fn get(&self, resource: &Resource) -> Result<Document, Error> {
+        let base = self.url.path().trim_end_matches('/');
+        let target = format!("{base}/{}", resource.path());
+        let request = http::Request {
+            target: &target,
+            headers: &self.headers,
+            ..http::request(&self.url, self.timeout)
+        };
+        let sent = http::send(&self.url, self.tls.as_ref(), request).await;
+        let mut response = sent.map_err(|error| match error {
+            SendError::Http(HttpError::Transport(why)) => self.unreachable(why),
+            SendError::Http(HttpError::Invalid(why)) => {
+                self.refused(format!("{why}; check whether it expects https://"))
+            }
+            SendError::Tls(error) => self.refused(error),
+        })?;
+        let body = response.bytes(RESPONSE_MIB_MAX).await;
+        let body = body.map_err(|error| match error {
+            HttpError::Transport(why) => self.unreachable(why),
+            HttpError::Invalid(why) => Error::invalid(format!("cannot use {resource}: {why}")),
+        })?;
+        if response.status != StatusCode::OK {
+            return Err(self.failure(resource, response.status, &body));
+        }
+        let document = serde_json::from_slice(&body).map_err(|_| self.not_a_registry())?;
+        Ok(Document {
+            bytes: body.len(),
+            ..document
+        })
+    }
+
+    /// Does not quote the body, in which a proxy may repeat the request's headers.
+    fn failure(&self, resource: &Resource, status: StatusCode, body: &[u8]) -> Error {
+        let code = serde_json::from_slice(body).map(|body: ErrorResponse| body.error_code);
+        match status.as_u16() {
+            // Unknown subject, version or schema. A wrong path gets 404 without such a code.
+            404 if matches!(code, Ok(40401..=40403)) => {
+                Error::NotFound(one_line(format!("the registry has no {resource}")))
+            }
+            401 => self.refused(format!("HTTP {status}; check the user name and password")),
+            403 => self.refused(format!("HTTP {status}; this user may not read {resource}")),
+            408 | 429 | 500.. => self.unreachable(format!("HTTP {status}")),
+            300..=399 => self.refused(format!(
+                "HTTP {status}; redirects are not followed, so use the final URL"
+            )),
+            _ => self.refused(format!("HTTP {status} for {resource}; check the URL")),
+        }
+    }
+
+    pub fn url(&self) -> &str {
+        self.url.as_str().trim_end_matches('/')
+    }
+
+    pub fn timed_out(&self, waited: Duration) -> Error {
+        self.unreachable(format!("no response within {waited:?}"))
+    }
+
+    pub fn not_a_registry(&self) -> Error {
+        self.refused("its response is not a schema; check the URL")
+    }
+
+    fn unreachable(&self, why: impl fmt::Display) -> Error {
+        let message = format!("cannot reach the schema registry at {}: {why}", self.url());
+        Error::Unreachable(one_line(message))
+    }
+
+    fn refused(&self, why: impl fmt::Display) -> Error {
+        let message = format!("cannot use the schema registry at {}: {why}", self.url());
+        Error::Refused(one_line(message))
+    }
+}
+
+fn checked_url(settings: &RegistrySettings) -> Result<Url, String> {
+    if settings.url.contains('@') {
+        return Err("it contains credentials; give a user name and a password file instead".into());
+    }
+    if !settings.url.starts_with("http://") && !settings.url.starts_with("https://") {
+        return Err("it must start with https:// or http://".into());
+    }
+    if settings.url.contains([',', '?', '#']) {
+        return Err("expected one URL, without a query or a fragment".into());
+    }
+    let url = Url::parse(&settings.url).map_err(|error| error.to_string())?;
+    let is_loopback = match url.host() {
+        Some(Host::Ipv4(address)) => address.is_loopback(),
+        Some(Host::Ipv6(address)) => address.is_loopback(),
+        host => host == Some(Host::Domain("localhost")),
+    };
+    let exposes_password = settings.login.is_some() && !is_loopback && !settings.allow_cleartext;
+    match url.scheme() {
+        "http" if settings.tls.is_some() => Err("certificates need https://".into()),
+        "http" if exposes_password => {
+            Err("http:// would send the password unencrypted; use https://".into())
+        }
+        _ => Ok(url),
+    }
+}

@@ -1,0 +1,196 @@
+//! A client of a schema registry that fetches each schema once.
+
+mod api;
+mod cache;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+use crate::codec::{Decoder, NO_FORMATS};
+use crate::error::{Error, one_line};
+use crate::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
+use crate::schema::{Format, Reference, Schema};
+use api::{Api, Document, Resource};
+use cache::Cache;
+
+pub use api::RegistrySettings;
+
+/// How long an ID is known to be missing or unusable. It may be registered later.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+pub struct Registry {
+    api: Api,
+    timeout: Duration,
+    decoders: Mutex<Cache<u32, Arc<Decoder>>>,
+    /// Apart from the decoders, so that binary data that only looks like a prefix evicts none of them.
+    failures: Mutex<Cache<u32, (Error, Instant)>>,
+    /// The schemas that others refer to. Locked during a fetch, so that concurrent callers share its result.
+    referenced: tokio::sync::Mutex<Cache<Resource, Arc<Document>>>,
+}
+
+impl Registry {
+    /// Reads the files that the settings name, but sends no request.
+    pub fn new(settings: RegistrySettings) -> Result<Registry, Error> {
+        if cfg!(not(feature = "formats")) {
+            return Err(Error::Refused(NO_FORMATS.to_owned()));
+        }
+        Ok(Registry {
+            timeout: settings.timeout,
+            api: Api::new(settings)?,
+            decoders: Mutex::default(),
+            failures: Mutex::default(),
+            referenced: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Has no credentials.
+    pub fn url(&self) -> &str {
+        self.api.url()
+    }
+
+    /// The error for a caller that waits less long than the registry's timeout.
+    pub fn timed_out(&self, waited: Duration) -> Error {
+        self.api.timed_out(waited)
+    }
+
+    /// What [`Registry::decoder`] returns, if that needs no request.
+    pub fn cached(&self, id: u32) -> Option<Result<Arc<Decoder>, Error>> {
+        if let Some(decoder) = self.decoders.lock().get(&id) {
+            return Some(Ok(decoder));
+        }
+        let (error, expiry) = self.failures.lock().get(&id)?;
+        (Instant::now() < expiry).then_some(Err(error))
+    }
+
+    /// The decoder for the schema with this ID.
+    pub fn decoder(&self, id: u32) -> BoxFuture<'_, Result<Arc<Decoder>, Error>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.timeout;
+            let referenced = timeout_at(deadline, self.referenced.lock()).await;
+            let mut referenced = referenced.map_err(|_| self.api.timed_out(self.timeout))?;
+            if let Some(known) = self.cached(id) {
+                return known;
+            }
+            let compiled = self.compile(id, &mut referenced, deadline).await;
+            match &compiled {
+                Ok((decoder, bytes)) => self.decoders.lock().insert(id, decoder.clone(), *bytes),
+                Err(error) if error.concerns_one_schema() => {
+                    let failure = (error.clone(), Instant::now() + FAILURE_LIFETIME);
+                    self.failures.lock().insert(id, failure, 0);
+                }
+                Err(_) => {}
+            }
+            compiled.map(|(decoder, _)| decoder)
+        })
+    }
+
+    /// A version of a subject; by default the latest.
+    pub fn subject<'a>(
+        &'a self,
+        subject: &'a str,
+        version: Option<u32>,
+    ) -> BoxFuture<'a, Result<Schema, Error>> {
+        Box::pin(async move {
+            let (deadline, subject) = (Instant::now() + self.timeout, subject.to_owned());
+            let resource = Resource::Version { subject, version };
+            let document = self.fetch(&resource, deadline).await?;
+            let id = document.id.ok_or_else(|| self.api.not_a_registry())?;
+            let mut schema = document.schema(id)?;
+            let referenced = &mut Cache::default();
+            self.resolve(&document, &mut schema, referenced, deadline)
+                .await?;
+            Ok(schema)
+        })
+    }
+
+    /// Returns the decoder, and the size of its schema.
+    async fn compile(
+        &self,
+        id: u32,
+        referenced: &mut Cache<Resource, Arc<Document>>,
+        deadline: Instant,
+    ) -> Result<(Arc<Decoder>, usize), Error> {
+        let document = self.fetch(&Resource::Id(id), deadline).await?;
+        let mut schema = document.schema(id)?;
+        // JSON is decoded without its schema.
+        if schema.format != Format::JsonSchema {
+            self.resolve(&document, &mut schema, referenced, deadline)
+                .await?;
+        }
+        let bytes = schema.bytes();
+        match tokio::task::spawn_blocking(move || Decoder::new(&schema, None)).await {
+            Ok(decoder) => Ok((Arc::new(decoder?), bytes)),
+            Err(error) => Err(Error::invalid(format!("cannot use schema {id}: {error}"))),
+        }
+    }
+
+    /// Adds all that `document` refers to, directly or not.
+    async fn resolve(
+        &self,
+        document: &Document,
+        schema: &mut Schema,
+        referenced: &mut Cache<Resource, Arc<Document>>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let name = schema.describe();
+        let too_large = |what: String| Err(Error::invalid(format!("cannot use {name}: {what}")));
+        let mut pending = document.links().to_vec();
+        let mut seen = BTreeSet::new();
+        while schema.bytes() <= SCHEMA_BYTES_MAX {
+            let Some(link) = pending.pop() else {
+                return Ok(());
+            };
+            if !seen.insert(link.name.clone()) {
+                continue;
+            }
+            if seen.len() > REFERENCES_MAX {
+                return too_large(format!("it has more than {REFERENCES_MAX} references"));
+            }
+            let resource = link.resource();
+            let other = match referenced.get(&resource) {
+                Some(other) => other,
+                None => {
+                    let fetched = self.fetch(&resource, deadline).await;
+                    let other = Arc::new(fetched.map_err(|error| match error {
+                        Error::NotFound(why) => {
+                            Error::NotFound(one_line(format!("a reference of {name}: {why}")))
+                        }
+                        error => error,
+                    })?);
+                    referenced.insert(resource, other.clone(), other.bytes);
+                    other
+                }
+            };
+            pending.extend_from_slice(other.links());
+            schema.references.push(Reference {
+                name: link.name,
+                text: other.text.clone(),
+            });
+        }
+        let mib = SCHEMA_BYTES_MAX >> 20;
+        too_large(format!("with its references it is larger than {mib} MiB"))
+    }
+
+    /// Retries while the registry is unreachable.
+    async fn fetch(&self, resource: &Resource, deadline: Instant) -> Result<Document, Error> {
+        let mut last_failure = None;
+        let retrying = async {
+            loop {
+                match self.api.get(resource).await {
+                    Err(error @ Error::Unreachable(_)) => last_failure = Some(error),
+                    response => return response,
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        let response = timeout_at(deadline, retrying).await;
+        response.map_err(|_| last_failure.unwrap_or_else(|| self.api.timed_out(self.timeout)))?
+    }
+}

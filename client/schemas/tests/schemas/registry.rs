@@ -1,0 +1,184 @@
+//! The registry client: what it asks for, how often, and what it says when that fails.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use logd_schemas::{Error, Registry, RegistrySettings};
+use serde_json::{Value, json};
+
+use crate::stub_registry::StubRegistry;
+
+fn settings(url: &str) -> RegistrySettings {
+    RegistrySettings {
+        url: url.to_owned(),
+        login: None,
+        tls: None,
+        allow_cleartext: false,
+        timeout: Duration::from_secs(120),
+    }
+}
+
+fn client(stub: &StubRegistry) -> Registry {
+    Registry::new(settings(&stub.url())).unwrap()
+}
+
+/// A record with one field, whose type is the subject of the same name unless it is `int`.
+fn record(name: &str, field_type: &str) -> Value {
+    let schema =
+        json!({"type": "record", "name": name, "fields": [{"name": "f", "type": field_type}]});
+    let reference =
+        json!({"name": field_type, "subject": format!("shop/{field_type}"), "version": 1});
+    let references = (field_type != "int").then_some([reference]);
+    json!({"schema": schema.to_string(), "references": references})
+}
+
+#[tokio::test]
+async fn each_schema_and_reference_is_fetched_once() {
+    let stub = StubRegistry::start();
+    stub.register(1, "shop%2FInner", record("Inner", "int"));
+    stub.register(2, "shop%2FMiddle", record("Middle", "Inner"));
+    stub.register(3, "a", record("A", "Middle"));
+    stub.register(4, "b", record("B", "Middle"));
+    let registry = client(&stub);
+    for decoder in join_all([3, 4, 3, 4].map(|id| registry.decoder(id))).await {
+        let decoded = decoder.unwrap().decode(b"\0\0\0\0\x03\x02").unwrap();
+        assert_eq!(decoded.json, br#"{"f":{"f":{"f":1}}}"#);
+    }
+    for _ in 0..2 {
+        let missing = Error::NotFound("the registry has no schema 9".into());
+        assert_eq!(registry.decoder(9).await.err(), Some(missing));
+    }
+    let expected = [
+        "/schemas/ids/3",
+        "/subjects/shop%2FMiddle/versions/1",
+        "/subjects/shop%2FInner/versions/1",
+        "/schemas/ids/4",
+        "/schemas/ids/9",
+    ];
+    assert_eq!(stub.paths(), expected);
+    let subject = registry.subject("a", None).await.unwrap();
+    assert_eq!((subject.id, subject.references.len()), (Some(3), 2));
+}
+
+#[tokio::test]
+async fn the_cache_keeps_what_was_used_last() {
+    let stub = StubRegistry::start();
+    let large = json!({"schemaType": "JSON", "schema": "x".repeat(2 << 20)}).to_string();
+    let registry = client(&stub);
+    for id in 1..=9 {
+        stub.respond(&format!("/schemas/ids/{id}"), "200 OK", &large);
+        assert!(registry.decoder(id).await.is_ok());
+        assert!(registry.cached(1).is_some());
+    }
+    assert!(registry.cached(2).is_none() && registry.cached(3).is_some());
+}
+
+#[tokio::test]
+async fn references_are_bounded() {
+    let stub = StubRegistry::start();
+    stub.register(1, "shop%2FLoop", record("Loop", "Loop"));
+    for n in 0..=101 {
+        let (name, next) = (format!("R{n}"), format!("R{}", n + 1));
+        stub.register(100 + n, &format!("shop%2F{name}"), record(&name, &next));
+    }
+    stub.register(2, "huge", json!({"schema": " ".repeat(5 << 20)}));
+    stub.register(3, "dangling", record("Dangling", "Gone"));
+    let registry = client(&stub);
+    for (id, expected) in [
+        (1, "always contains itself"),
+        (2, "larger than 4 MiB"),
+        (
+            3,
+            r#"a reference of schema 3: the registry has no version 1 of subject "shop/Gone""#,
+        ),
+        (100, "more than 100 references"),
+    ] {
+        let error = registry.decoder(id).await.err().unwrap();
+        assert!(
+            error.concerns_one_schema() && error.to_string().contains(expected),
+            "{error:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_says_what_to_check_and_is_not_cached() {
+    let (stub, elsewhere) = (StubRegistry::start(), StubRegistry::start());
+    let password = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&password, "hunter2\n").unwrap();
+    let registry = Registry::new(RegistrySettings {
+        login: Some(("ann".into(), password.path().into())),
+        ..settings(&format!("{}/base/", stub.url()))
+    });
+    let registry = registry.unwrap();
+    let redirect = format!("302 Found\r\nlocation: {}/schemas/ids/1", elsewhere.url());
+    for (status, expected) in [
+        ("401 Unauthorized", "check the user name and password"),
+        ("403 Forbidden", "may not read schema 1"),
+        ("404 Not Found", "check the URL"),
+        ("200 OK", "its response is not a schema"),
+        (&redirect, "redirects are not followed"),
+    ] {
+        stub.respond("/base/schemas/ids/1", status, r#"{"message":"hunter2"}"#);
+        let Some(Error::Refused(message)) = registry.decoder(1).await.err() else {
+            panic!("{status} is not a refusal");
+        };
+        assert!(
+            message.contains(expected) && !message.contains("hunter2"),
+            "{message}"
+        );
+    }
+    assert!(stub.requests()[0].contains("authorization: Basic YW5uOmh1bnRlcjI="));
+    assert!(elsewhere.requests().is_empty());
+}
+
+#[tokio::test]
+async fn a_failing_registry_is_asked_again_until_the_timeout() {
+    let stub = StubRegistry::start();
+    stub.respond("/schemas/ids/1", "503 Service Unavailable", "");
+    let impatient = Registry::new(RegistrySettings {
+        timeout: Duration::from_millis(50),
+        ..settings(&stub.url())
+    });
+    let error = impatient.unwrap().decoder(1).await.err().unwrap();
+    let expected = format!("cannot reach the schema registry at {}: ", stub.url());
+    assert!(
+        matches!(&error, Error::Unreachable(why) if why.starts_with(&expected)),
+        "{error:?}"
+    );
+
+    let stub = StubRegistry::start();
+    stub.respond("/schemas/ids/1", "503 Service Unavailable", "");
+    let registry = client(&stub);
+    let recovery = async {
+        while stub.requests().is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        stub.register(1, "s", record("R", "int"));
+    };
+    assert!(tokio::join!(registry.decoder(1), recovery).0.is_ok());
+}
+
+#[test]
+fn settings_that_expose_a_password_are_refused() {
+    for (url, expected) in [
+        (
+            "https://ann:hunter2@registry.example",
+            "contains credentials",
+        ),
+        ("http://registry.example", "unencrypted"),
+        ("registry.example:8081", "must start with https://"),
+        ("https://a.example,https://b.example", "one URL"),
+    ] {
+        let login = Some(("ann".into(), "password".into()));
+        let refused = Registry::new(RegistrySettings {
+            login,
+            ..settings(url)
+        });
+        let message = refused.err().unwrap().to_string();
+        assert!(
+            message.contains(expected) && !message.contains("hunter2"),
+            "{message}"
+        );
+    }
+}
