@@ -17,6 +17,7 @@ from harness.driver import parse
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
+from schemas.registry import Registry
 
 ID = urllib.parse.urlencode({"id": HOSTILE})
 PAGES = {
@@ -36,11 +37,12 @@ PAGES = {
 class Setup:
     cluster: Deployment
     browser: Chromium
+    registry: Registry
     screenshots: pathlib.Path | None
 
-    def tab(self, user="operator"):
+    def tab(self, user="operator", broker=0):
         """The operator of a secured cluster may do as much as anybody on an open one."""
-        return self.browser.tab(self.cluster.console(), user if self.cluster.tls else None, reloads=True)
+        return self.browser.tab(self.cluster.console(broker), user if self.cluster.tls else None, reloads=True)
 
 
 def positions(rows):
@@ -217,7 +219,7 @@ def odd_records_stay_text(setup):
         assert (binary["Key"], binary["Value"]) == ("00 00 00 07", BINARY.hex(" "))
         assert (tombstone["Value"], empty["Key"], empty["Value"]) == ("tombstone", "null", "empty")
         assert json.loads(markup["Value"]) == {MARKUP: ["</span></td>", 12345678901234567890123]}
-        assert avro["Value"].startswith("schema id 42 00 ") and "cannot decode Avro" in tab.open("/topics/oddities/records/0/5").text("#value")
+        assert avro["Value"].startswith("schema id 42 00 ") and "console.schema_registry_url" in tab.open("/topics/oddities/records/0/5").text("#value")
         assert tab.open("/topics/oddities/records/0/0").table("Headers") == [{"Name": MARKUP, "Value": in_value}, {"Name": "null", "Value": "null"}]
         tab.click("Hex")
         assert tab.text("#value pre").startswith("00000000  3c 69 6d 67")
@@ -256,6 +258,32 @@ def a_deleted_users_live_tail_ends(setup):
         setup.cluster.logctl("user", "delete", "leaver")
         tab.shows("Sign in", "h1")
         assert "/login" in tab.page.request.get(f"{tab.root}/topics/secrets/records/0/0/value").url
+
+
+def an_avro_record_is_found_and_shown(setup: Setup) -> None:
+    """Only the second broker has a schema registry."""
+    price = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
+    fields = [{"name": "id", "type": "long"}, {"name": "price", "type": price}, {"name": "note", "type": "string"}]
+    schema_id = setup.registry.register("sales-value", {"schema": json.dumps({"type": "record", "name": "Sale", "fields": fields})})
+    sales = [{"id": 2**53 + n, "price": f"1{n}.50", "note": MARKUP} for n in range(3)]
+    setup.cluster.logctl("topic", "create", "sales", "--partitions", 1)
+    try:
+        setup.cluster.logctl("produce", "sales", "--schema-registry", setup.registry.url, given="\n".join(map(json.dumps, sales)))
+        setup.cluster.logctl("produce", "sales", given="\0\0\0\0\x63unknown")
+        with setup.tab(broker=1) as tab:
+            # The stored bytes have neither the field's name nor these digits.
+            tab.open("/topics/sales/records").submit("Show", q='"price": "11.50"')
+            [row] = tab.table("Records")
+            assert json.loads(row["Value"].removeprefix(f"Avro, schema id {schema_id}")) == sales[1], row
+            tab.click("1")
+            assert json.loads(tab.text("#value pre")) == sales[1] and not tab.page.locator("main img").count()
+            assert json.loads(setup.cluster.shell(tab.command())) == sales[1]
+            tab.click("Hex")
+            assert tab.text("#value pre").startswith(f"00000000  00 00 00 00 {schema_id:02x}")
+            assert "the registry has no schema 99" in tab.open("/topics/sales/records").table("Records")[0]["Value"]
+            tab.audit(setup.screenshots and setup.screenshots / "decoded-records")
+    finally:
+        setup.cluster.logctl("topic", "delete", "sales", "--yes")
 
 
 def groups_agree_with_logctl(setup):
@@ -444,12 +472,12 @@ EVERYWHERE = [every_page_is_accessible_and_has_a_command, a_form_needs_its_token
               records_are_paged_in_both_directions, records_are_selected_by_position_and_content, odd_records_stay_text, groups_agree_with_logctl,
               transactions_agree_with_logctl, the_tree_locks_and_buckets_agree_with_logctl, topics_are_created_configured_and_deleted,
               a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed, configs_are_explained, charts_are_in_utc,
-              a_topic_lists_its_consumers_until_they_are_deleted]
+              a_topic_lists_its_consumers_until_they_are_deleted, an_avro_record_is_found_and_shown]
 SECURED = [anonymous_visitors_get_only_the_login_page, a_reader_sees_only_what_its_acls_allow, a_reader_changes_nothing,
            users_acls_and_quotas_agree_with_logctl, a_deleted_users_live_tail_ends, the_console_works_behind_a_proxy_with_a_path_prefix]
 CORE = [every_page_is_accessible_and_has_a_command, anonymous_visitors_get_only_the_login_page, a_reader_changes_nothing, odd_records_stay_text,
         records_are_paged_in_both_directions, groups_agree_with_logctl, a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed,
-        a_topic_lists_its_consumers_until_they_are_deleted]
+        a_topic_lists_its_consumers_until_they_are_deleted, an_avro_record_is_found_and_shown]
 
 
 def main():
@@ -461,14 +489,16 @@ def main():
     options, report = parse(command_line), Report()
     cluster = Deployment(options, secured=not options.open, services=True)
     cluster.brokers[2].settings["LOGD_CONSOLE__PATH_PREFIX"] = "/logd"
-    with cluster, shop(cluster), chromium() as browser:
+    registry = Registry()
+    cluster.brokers[1].settings["LOGD_CONSOLE__SCHEMA_REGISTRY_URL"] = registry.url
+    with registry, cluster, shop(cluster), chromium() as browser:
         if not options.open:
             cluster.add_user("operator")
             cluster.add_user("reader", "--consume", "orders")
             cluster.logctl("acl", "allow", "User:reader", "--operation", "describe", "--topic", "payments", "--on-group", "archive")
             cluster.add_user(MARKUP)
         tests = CORE if options.core else EVERYWHERE if options.open else EVERYWHERE + SECURED
-        run_tests(report, selected(options, tests), Setup(cluster, browser, options.screenshots))
+        run_tests(report, selected(options, tests), Setup(cluster, browser, registry, options.screenshots))
         if not (options.core or options.open):
             run_tests(report, selected(options, [queues_tiers_and_mirrors_fit_and_are_accessible]), options, browser)
     report.finish(cluster.brokers[0])

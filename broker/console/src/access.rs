@@ -14,6 +14,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, Uri};
+use logd_schemas::Registry;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,11 +45,15 @@ struct Refusal(StatusCode, &'static str);
 impl Console {
     /// # Errors
     /// If the system provides no random numbers.
-    pub fn new(backend: Arc<dyn Backend>, settings: Settings) -> io::Result<Self> {
+    pub fn new(
+        backend: Arc<dyn Backend>,
+        settings: Settings,
+        schema_registry: Option<Registry>,
+    ) -> io::Result<Self> {
         let base = format!("{}{MOUNT_POINT}", settings.path_prefix);
         let no_token = || io::Error::other("the system provides no random numbers");
         Ok(Self {
-            state: Arc::new(ConsoleState::new(backend, base)),
+            state: Arc::new(ConsoleState::new(backend, base, schema_registry)),
             settings,
             sessionless_token: random_token().ok_or_else(no_token)?,
             pages: pages::routes().layer(DefaultBodyLimit::disable()),

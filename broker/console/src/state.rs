@@ -6,6 +6,7 @@ use crate::history::{History, SAMPLE_INTERVAL, Sample};
 use crate::session::{ConnectionPool, Sessions};
 use logd_proto::rpc::internal::{admin, backup, mirror};
 use logd_proto::rpc::s3;
+use logd_schemas::Registry;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,6 +32,7 @@ pub(crate) struct ConsoleState {
     pub backend: Arc<dyn Backend>,
     /// The path prefix, followed by `/console`.
     pub base: String,
+    pub schema_registry: Option<Arc<Registry>>,
     pub caches: Caches,
     pub history: Mutex<History>,
     pub sessions: Sessions,
@@ -39,10 +41,11 @@ pub(crate) struct ConsoleState {
 }
 
 impl ConsoleState {
-    pub fn new(backend: Arc<dyn Backend>, base: String) -> Self {
+    pub fn new(backend: Arc<dyn Backend>, base: String, schema_registry: Option<Registry>) -> Self {
         Self {
             backend,
             base,
+            schema_registry: schema_registry.map(Arc::new),
             caches: Caches::default(),
             history: Mutex::default(),
             sessions: Sessions::default(),

@@ -11,6 +11,7 @@ use http::request::Parts;
 use logd_client_core::{Client, Operation, ResourceKind, coordination};
 use logd_proto::rpc::internal::{admin, backup, mirror};
 use logd_proto::rpc::s3;
+use logd_schemas::Registry;
 use std::sync::Arc;
 
 /// Exists only for a request that has passed the checks of `access`, including the CSRF check of a POST.
@@ -76,6 +77,10 @@ impl Viewer {
 
     pub fn features(&self) -> Features {
         self.state.backend.features()
+    }
+
+    pub fn schema_registry(&self) -> Option<&Arc<Registry>> {
+        self.state.schema_registry.as_ref()
     }
 
     pub fn topic_config_help(&self, name: &str) -> Option<ConfigHelp> {

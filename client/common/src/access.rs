@@ -59,6 +59,8 @@ pub struct Options {
 pub struct Access {
     pub tls: Option<Tls>,
     login: Option<Login>,
+    /// Whether a password may be sent without TLS.
+    pub allows_cleartext: bool,
 }
 
 impl Options {
@@ -75,7 +77,11 @@ impl Options {
         let trusted = self.tls.as_deref().or(profile.tls.as_deref());
         let tls = self.keystores.open(trusted)?;
         let login = self.credentials.login(profile)?;
-        Ok(Access { tls, login })
+        Ok(Access {
+            tls,
+            login,
+            allows_cleartext: self.credentials.allows_cleartext(profile),
+        })
     }
 
     /// Fills in what `access` lacks from `--command-config`, and returns that file's bootstrap servers.

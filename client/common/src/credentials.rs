@@ -120,7 +120,7 @@ impl Options {
         if names_client && !matches!(source, Some(Source::TokenUrl(_))) {
             return Err(Failure::usage("the --oauth-* flags need --oauth-token-url"));
         }
-        let cleartext = self.cleartext_without_tls || profile.cleartext_without_tls;
+        let cleartext = self.allows_cleartext(profile);
         let login = match (source, self.mechanism) {
             (Some(Source::User(user)), _) => self.password_login(user, profile)?,
             (None, Some(SaslMechanism::OAuthBearer)) => return Err(needs_token()),
@@ -135,6 +135,10 @@ impl Options {
             (Some(_), Some(_)) => return Err(needs_user()),
         };
         Ok(Some(login.cleartext_without_tls(cleartext)))
+    }
+
+    pub(crate) fn allows_cleartext(&self, profile: &Profile) -> bool {
+        self.cleartext_without_tls || profile.cleartext_without_tls
     }
 
     fn password_login(&self, user: &str, profile: &Profile) -> Result<Login, Failure> {

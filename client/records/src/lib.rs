@@ -10,6 +10,7 @@ pub mod produce;
 
 mod csv_quotes;
 mod lines;
+mod schemas;
 mod text;
 
 use futures_util::future::LocalBoxFuture;

@@ -40,6 +40,14 @@ pub fn get(broker: &Broker, path: &str) -> Page {
     complete(|| request(broker, "GET", path, ""))
 }
 
+/// Reloads a page, complete or not, until it has the text.
+pub fn wait_for(broker: &Broker, path: &str, text: &str) {
+    until(
+        || request(broker, "GET", path, ""),
+        |page| page.body.contains(text),
+    );
+}
+
 /// Submits the form at `path`.
 pub fn submit(broker: &Broker, path: &str, fields: &str) -> Page {
     complete(|| {
@@ -49,10 +57,14 @@ pub fn submit(broker: &Broker, path: &str, fields: &str) -> Page {
 }
 
 fn complete(request: impl Fn() -> Page) -> Page {
+    until(request, |page| !page.is_incomplete())
+}
+
+fn until(request: impl Fn() -> Page, is_wanted: impl Fn(&Page) -> bool) -> Page {
     let begun = Instant::now();
     loop {
         let page = request();
-        if !page.is_incomplete() {
+        if is_wanted(&page) {
             return page;
         }
         assert!(begun.elapsed() < PATIENCE, "{page:?}");

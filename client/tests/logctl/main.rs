@@ -15,6 +15,8 @@ mod pretender;
 #[allow(dead_code, reason = "other tests use the rest")]
 #[path = "../library/answers/stub.rs"]
 mod stub;
+#[path = "../../schemas/tests/schemas/stub_registry.rs"]
+mod stub_registry;
 
 mod added_partitions;
 mod apply;
@@ -42,6 +44,7 @@ mod records;
 mod records_read;
 mod replication_factor;
 mod sasl;
+mod schemas;
 mod secure;
 mod selections;
 mod share_groups;

@@ -8,7 +8,9 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
+use logd_base::config::start::ConsoleConfig;
 use logd_network::http::{Client, MountedSite};
+use logd_schemas::{Registry, RegistrySettings};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +20,9 @@ use tokio::task::JoinSet;
 
 const THREADS: usize = 2;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// For one schema with its references. A page does not wait as long.
+const SCHEMA_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Browsers keep up to six connections each.
 const CONNECTIONS_MAX: usize = 256;
@@ -35,7 +40,7 @@ pub struct ConsoleSite {
 
 impl ConsoleSite {
     /// # Errors
-    /// If the system provides no threads or no random numbers.
+    /// If the system provides no threads or no random numbers, or the settings of the schema registry are unusable.
     pub fn start(parts: ConsoleParts) -> io::Result<Self> {
         let live = parts.settings.clone();
         let config = &live.snapshot().config;
@@ -44,8 +49,9 @@ impl ConsoleSite {
             allowed_hosts: config.console.allowed_hosts.clone(),
             behind_tls_proxy: config.console.behind_tls_proxy,
         };
+        let schema_registry = schema_registry(&config.console).map_err(io::Error::other)?;
         let backend = Arc::new(BrokerBackend::new(Arc::new(parts)));
-        let console = Arc::new(Console::new(backend, settings)?);
+        let console = Arc::new(Console::new(backend, settings, schema_registry)?);
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)
             .thread_name("logd-console")
@@ -69,6 +75,34 @@ impl ConsoleSite {
     pub fn home(&self) -> String {
         self.console.home()
     }
+}
+
+fn schema_registry(config: &ConsoleConfig) -> Result<Option<Registry>, String> {
+    let (user, password_file) = (
+        &config.schema_registry_user,
+        &config.schema_registry_password_file,
+    );
+    if user.is_some() != password_file.is_some() {
+        return Err("set both console.schema_registry_user and console.schema_registry_password_file, or neither".into());
+    }
+    let Some(url) = config.schema_registry_url.clone() else {
+        return match user.is_some() || config.schema_registry_tls.is_some() {
+            true => Err(
+                "the console.schema_registry_* settings need console.schema_registry_url".into(),
+            ),
+            false => Ok(None),
+        };
+    };
+    let registry = Registry::new(RegistrySettings {
+        url,
+        login: user.clone().zip(password_file.clone()),
+        tls: config.schema_registry_tls.clone(),
+        allow_cleartext: false,
+        timeout: SCHEMA_TIMEOUT,
+    });
+    registry
+        .map(Some)
+        .map_err(|error| format!("{error} (see the console.schema_registry_* settings)"))
 }
 
 impl Drop for ConsoleSite {

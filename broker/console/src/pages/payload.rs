@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
+use logd_schemas::Decoded;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
@@ -46,6 +47,20 @@ pub(super) enum Layout {
 pub(super) struct Excerpt {
     head: Vec<u8>,
     size: usize,
+    /// Differs from `size` if `head` is decoded.
+    stored_size: usize,
+    decoding: Option<Decoding>,
+}
+
+/// What the schema registry made of a key or value.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Decoding {
+    Done {
+        format: &'static str,
+        schema_id: Option<u32>,
+    },
+    Failed(String),
 }
 
 /// For the macro `payload`.
@@ -56,6 +71,8 @@ pub(super) struct Payload {
     spans: Vec<(&'static str, String)>,
     size: usize,
     shown: usize,
+    stored_size: usize,
+    decoding: Option<Decoding>,
     schema_id: Option<u32>,
 }
 
@@ -72,6 +89,31 @@ impl Excerpt {
         Excerpt {
             head: head.to_vec(),
             size: bytes.len(),
+            stored_size: bytes.len(),
+            decoding: None,
+        }
+    }
+
+    /// The start of the decoded JSON, or of the stored bytes if there is none.
+    pub fn decoded(
+        stored: &[u8],
+        attempt: Option<Result<Decoded, String>>,
+        bytes_max: usize,
+    ) -> Excerpt {
+        match attempt {
+            None => Excerpt::new(stored, bytes_max),
+            Some(Ok(decoded)) => Excerpt {
+                stored_size: stored.len(),
+                decoding: Some(Decoding::Done {
+                    format: decoded.format.title(),
+                    schema_id: decoded.schema_id,
+                }),
+                ..Excerpt::new(&decoded.json, bytes_max)
+            },
+            Some(Err(reason)) => Excerpt {
+                decoding: Some(Decoding::Failed(reason)),
+                ..Excerpt::new(stored, bytes_max)
+            },
         }
     }
 
@@ -82,6 +124,8 @@ impl Excerpt {
             spans,
             size: self.size,
             shown: self.head.len(),
+            stored_size: self.stored_size,
+            decoding: self.decoding.clone(),
             schema_id: self.schema_id(),
         }
     }

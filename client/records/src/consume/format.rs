@@ -11,6 +11,8 @@ use logd_client_core::ConsumedRecord;
 use logd_client_tools::inspect::times;
 use serde::Serialize;
 
+use super::decoding::{Outcome, Outcomes};
+
 /// What may follow a `%`.
 const FIELDS: &str = "%t topic, %p partition, %o offset, %k key, %v or %s value, %h headers, \
                       %T timestamp in milliseconds, %d date and time, %K and %S lengths of key and value, %% a percent sign";
@@ -172,21 +174,15 @@ pub fn headers(record: &ConsumedRecord, is_terminal: bool, to: &mut Vec<u8>) {
     }
 }
 
+/// The fields before `key` and `value`.
 #[derive(Debug, Serialize)]
-struct JsonRecord<'a> {
+struct JsonPosition<'a> {
     topic: &'a str,
     partition: i32,
     offset: i64,
     timestamp_ms: i64,
     /// For people, and for tools that know no milliseconds.
     timestamp: Option<String>,
-    key: Option<String>,
-    value: Option<String>,
-    headers: Vec<JsonHeader<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_encoding: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_encoding: Option<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -200,11 +196,23 @@ struct JsonHeader<'a> {
 /// Appends a record as one line of JSON.
 pub fn write_json(
     record: &ConsumedRecord,
+    outcomes: &Outcomes,
     is_terminal: bool,
     to: &mut Vec<u8>,
 ) -> serde_json::Result<()> {
-    let (key, key_encoding) = text(record.key.as_deref());
-    let (value, value_encoding) = text(record.value.as_deref());
+    let start = to.len();
+    let position = JsonPosition {
+        topic: &record.topic,
+        partition: record.partition,
+        offset: record.offset,
+        timestamp_ms: record.timestamp,
+        timestamp: times::utc(record.timestamp),
+    };
+    serde_json::to_writer(&mut *to, &position)?;
+    // The object goes on.
+    to.pop();
+    let key_encoding = content("key", record.key.as_deref(), &outcomes.key, to)?;
+    let value_encoding = content("value", record.value.as_deref(), &outcomes.value, to)?;
     let headers = record.headers.iter().map(|(name, value)| {
         let (value, value_encoding) = text(value.as_deref());
         JsonHeader {
@@ -213,24 +221,60 @@ pub fn write_json(
             value_encoding,
         }
     });
-    let shown = JsonRecord {
-        topic: &record.topic,
-        partition: record.partition,
-        offset: record.offset,
-        timestamp_ms: record.timestamp,
-        timestamp: times::utc(record.timestamp),
-        key,
-        value,
-        headers: headers.collect(),
-        key_encoding,
-        value_encoding,
-    };
-    match is_terminal {
-        true => terminal::escape_json(&serde_json::to_string(&shown)?, to),
-        false => serde_json::to_writer(&mut *to, &shown)?,
+    field("headers", &Vec::from_iter(headers), to)?;
+    for (name, encoding) in [
+        ("key_encoding", key_encoding),
+        ("value_encoding", value_encoding),
+    ] {
+        encoding.map_or(Ok(()), |encoding| field(name, &encoding, to))?;
+    }
+    for (outcome, id_name, error_name) in [
+        (&outcomes.key, "key_schema_id", "key_error"),
+        (&outcomes.value, "value_schema_id", "value_error"),
+    ] {
+        match outcome {
+            Outcome::Decoded {
+                schema_id: Some(id),
+                ..
+            } => field(id_name, id, to)?,
+            Outcome::Failed(reason) => field(error_name, reason, to)?,
+            _ => {}
+        }
+    }
+    to.push(b'}');
+    if is_terminal {
+        let line = to.split_off(start);
+        terminal::escape_json(&String::from_utf8_lossy(&line), to);
     }
     to.push(b'\n');
     Ok(())
+}
+
+fn field_name(name: &str, to: &mut Vec<u8>) {
+    for piece in [",\"", name, "\":"] {
+        to.extend_from_slice(piece.as_bytes());
+    }
+}
+
+fn field(name: &str, value: &impl Serialize, to: &mut Vec<u8>) -> serde_json::Result<()> {
+    field_name(name, to);
+    serde_json::to_writer(to, value)
+}
+
+/// Appends the key or the value, and returns its encoding. Decoded JSON is copied, which keeps its order and digits.
+fn content(
+    name: &str,
+    bytes: Option<&[u8]>,
+    outcome: &Outcome,
+    to: &mut Vec<u8>,
+) -> serde_json::Result<Option<&'static str>> {
+    if let (Some(json), Outcome::Decoded { format, .. }) = (bytes, outcome) {
+        field_name(name, to);
+        to.extend_from_slice(json);
+        return Ok(Some(format.name()));
+    }
+    let (text, encoding) = text(bytes);
+    field(name, &text, to).map(|()| encoding)
 }
 
 /// Bytes as a JSON string, and how it is to be read if not as it is.
@@ -328,7 +372,7 @@ mod tests {
     #[test]
     fn a_json_line_has_everything() {
         let mut line = Vec::new();
-        write_json(&order(), false, &mut line).unwrap();
+        write_json(&order(), &Outcomes::default(), false, &mut line).unwrap();
         let expected = concat!(
             r#"{"topic":"orders","partition":2,"offset":41,"timestamp_ms":1700000000123,"#,
             r#""timestamp":"2023-11-14T22:13:20.123Z","#,
@@ -347,7 +391,7 @@ mod tests {
             headers: vec![],
             ..order()
         };
-        write_json(&record, false, &mut line).unwrap();
+        write_json(&record, &Outcomes::default(), false, &mut line).unwrap();
         let line = String::from_utf8(line).unwrap();
         assert!(line.contains(r#""value":"/wA=""#), "{line}");
         assert!(line.contains(r#""value_encoding":"base64""#), "{line}");

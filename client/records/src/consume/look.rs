@@ -4,17 +4,27 @@ use std::io::{self, IsTerminal};
 
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::Format;
+use logctl_common::output::{Format, Out};
 use logd_client_core::ConsumedRecord;
 
 use super::csv;
+use super::decoding::{Decoding, Outcomes};
 use super::format::{self, Template};
+use crate::schemas::SchemaOptions;
 
-#[derive(Debug)]
+/// Decoded records can be far larger than the batch that they came in, so they are printed in parts of this size.
+const DECODED_BYTES_MAX: usize = 1 << 20;
+
 pub struct Look {
     how: How,
     /// Stored control characters must not reach it.
     is_terminal: bool,
+    decoding: Option<Decoding>,
+    out: Out,
+    /// Reused for each batch.
+    text: Vec<u8>,
+    /// Printing has failed, or was interrupted while it waited for a schema. A group must not commit then.
+    pub has_unprinted_records: bool,
 }
 
 #[derive(Debug)]
@@ -26,36 +36,71 @@ enum How {
 
 impl Look {
     /// As the user wants it. `raw` trusts the records also on a terminal.
-    pub fn new(context: &Context, template: Template, raw: bool) -> Look {
+    pub(crate) fn new(
+        context: &Context,
+        template: Template,
+        raw: bool,
+        schemas: &SchemaOptions,
+    ) -> Result<Look, Failure> {
         let how = match context.out.format {
             _ if context.csv => How::Csv,
             Format::Table => How::Template(template),
             Format::Json => How::Json,
         };
-        let is_terminal = !raw && io::stdout().is_terminal();
-        Look { how, is_terminal }
+        Ok(Look {
+            how,
+            is_terminal: !raw && io::stdout().is_terminal(),
+            decoding: Decoding::new(context, schemas)?,
+            out: context.out,
+            text: Vec::new(),
+            has_unprinted_records: false,
+        })
     }
 
-    /// What stands before all records.
-    pub fn begin(&self, to: &mut Vec<u8>) -> Result<(), Failure> {
-        match self.how {
-            How::Csv => csv::write_columns(to).map_err(|error| unwritten(&error)),
-            _ => Ok(()),
-        }
+    /// Prints what stands before all records.
+    pub fn begin(&self) -> Result<(), Failure> {
+        let How::Csv = self.how else {
+            return Ok(());
+        };
+        let mut text = Vec::new();
+        csv::write_columns(&mut text).map_err(|error| unwritten(&error))?;
+        self.out.data(&text)
     }
 
-    pub fn write(&self, records: &[ConsumedRecord], to: &mut Vec<u8>) -> Result<(), Failure> {
+    pub async fn print(&mut self, records: &[ConsumedRecord]) -> Result<(), Failure> {
+        self.has_unprinted_records = true;
         for record in records {
-            match &self.how {
-                How::Template(template) => template.write(record, self.is_terminal, to),
-                How::Json => format::write_json(record, self.is_terminal, to)
-                    .map_err(|error| unwritten(&error))?,
-                How::Csv => {
-                    csv::write(record, self.is_terminal, to).map_err(|error| unwritten(&error))?;
-                }
+            let Some(decoding) = &mut self.decoding else {
+                self.write(record, &Outcomes::default())?;
+                continue;
+            };
+            let mut record = record.clone();
+            let outcomes = decoding.decode(&mut record).await?;
+            self.write(&record, &outcomes)?;
+            if self.text.len() > DECODED_BYTES_MAX {
+                self.flush()?;
             }
         }
+        self.flush()?;
+        self.has_unprinted_records = false;
         Ok(())
+    }
+
+    fn write(&mut self, record: &ConsumedRecord, outcomes: &Outcomes) -> Result<(), Failure> {
+        let (is_terminal, to) = (self.is_terminal, &mut self.text);
+        match &self.how {
+            How::Template(template) => template.write(record, is_terminal, to),
+            How::Json => format::write_json(record, outcomes, is_terminal, to)
+                .map_err(|error| unwritten(&error))?,
+            How::Csv => csv::write(record, is_terminal, to).map_err(|error| unwritten(&error))?,
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<(), Failure> {
+        let written = self.out.data(&self.text);
+        self.text.clear();
+        written
     }
 }
 

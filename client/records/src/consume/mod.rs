@@ -4,6 +4,7 @@
 //! Ctrl-C leaves the group, so that the others need not wait for it.
 
 mod csv;
+mod decoding;
 mod format;
 mod look;
 
@@ -34,6 +35,8 @@ use look::Look;
 use offset::Begin;
 use reading::Reading;
 use source::Source;
+
+use crate::schemas::SchemaOptions;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -97,6 +100,8 @@ pub struct Options {
     /// Do not escape control characters when printing to a terminal
     #[arg(long)]
     raw: bool,
+    #[command(flatten)]
+    schemas: SchemaOptions,
 }
 
 pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit, Failure> {
@@ -104,11 +109,22 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
         options.offset = Begin::Start;
     }
     let out = context.out;
+    let look = Look::new(
+        context,
+        options.format.clone(),
+        options.raw,
+        &options.schemas,
+    )?;
     let client = context.connect().await?;
     let topics = topics(&client, &options.topics).await?;
     if let Some(group) = &options.share_group {
-        let output = (Look::new(context, options.format, options.raw), out);
-        return share::run(&client, (group, &options.topics), options.count, output).await;
+        return share::run(
+            &client,
+            (group, &options.topics),
+            options.count,
+            (look, out),
+        )
+        .await;
     }
     let mut partitions = source::wanted(&topics, &options.partitions)?;
     let has_end = options.until_end || options.until.is_some();
@@ -137,7 +153,6 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
         // Starts the tracking.
         source.transactions();
     }
-    let look = Look::new(context, options.format, options.raw);
     let mut reading = Reading::new(&client, look, out);
     // A group commits its position, so it would never get a skipped record.
     reading.times.from = options.offset.time().filter(|_| options.group.is_none());
@@ -160,7 +175,7 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
     let arrived = !matches!(end, Err(Failure::ClosedPipe));
     let uncommitted = reading.uncommitted(&mut source);
     let closed = tokio::select! {
-        closed = source.close(arrived) => closed,
+        closed = source.close(arrived && !reading.look.has_unprinted_records) => closed,
         // Who interrupts twice does not want to wait.
         exit = signals.next() => return Ok(exit),
     };

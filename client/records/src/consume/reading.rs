@@ -60,12 +60,7 @@ impl<'a> Reading<'a> {
 
     /// What stands before all records.
     pub fn begin(&self) -> Result<(), Failure> {
-        let mut text = Vec::new();
-        self.look.begin(&mut text)?;
-        match text.is_empty() {
-            true => Ok(()),
-            false => self.out.data(&text),
-        }
+        self.look.begin()
     }
 
     /// Ends after `count` records, or at `until` in each of the partitions.
@@ -80,7 +75,6 @@ impl<'a> Reading<'a> {
             true => Ends::find(self.client, partitions, until, now()).await?,
             false => Ends::default(),
         };
-        let mut text = Vec::new();
         let mut partitions = partitions.to_vec();
         loop {
             let left = count.map_or(u64::MAX, |max| max.saturating_sub(self.records));
@@ -121,9 +115,7 @@ impl<'a> Reading<'a> {
             }
             self.times.select(&mut records);
             records.truncate(limit);
-            text.clear();
-            self.look.write(&records, &mut text)?;
-            self.out.data(&text)?;
+            self.look.print(&records).await?;
             self.records += records.len() as u64;
             if let Some(last) = records.pop() {
                 self.printed

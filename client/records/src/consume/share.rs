@@ -16,7 +16,7 @@ pub(super) async fn run(
     client: &Client,
     (group, topics): (&str, &[String]),
     limit: Option<u64>,
-    (look, out): (Look, Out),
+    (mut look, out): (Look, Out),
 ) -> Result<Exit, Failure> {
     if client.admin().group_offsets(group).await?.is_empty() {
         out.note("a new share group starts at the end, unless `logctl group config` has set its share.auto.offset.reset");
@@ -36,7 +36,7 @@ pub(super) async fn run(
     };
     let mut signals = Signals::listen();
     let end = tokio::select! {
-        end = printer.print(limit, &look, out) => end,
+        end = printer.print(limit, &mut look) => end,
         exit = signals.next() => Ok(exit),
         () = reader_gone() => Err(Failure::ClosedPipe),
     };
@@ -67,13 +67,11 @@ struct Printer {
 }
 
 impl Printer {
-    async fn print(&mut self, limit: Option<u64>, look: &Look, out: Out) -> Result<Exit, Failure> {
-        let mut text = Vec::new();
-        look.begin(&mut text)?;
+    async fn print(&mut self, limit: Option<u64>, look: &mut Look) -> Result<Exit, Failure> {
+        look.begin()?;
         while limit.is_none_or(|limit| self.printed < limit) {
             let record = self.consumer.next().await?;
-            look.write(std::slice::from_ref(&*record), &mut text)?;
-            out.data(&std::mem::take(&mut text))?;
+            look.print(std::slice::from_ref(&*record)).await?;
             self.unconfirmed.push_back(record.accept());
             self.printed += 1;
             while let Some(outcome) = self

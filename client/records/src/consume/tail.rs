@@ -19,6 +19,7 @@ use super::look::Look;
 use super::reading::Reading;
 use super::source::{self, Key, Source};
 use super::topics;
+use crate::schemas::SchemaOptions;
 
 /// Records asked for at a time.
 const BATCH_RECORDS: usize = 10_000;
@@ -57,6 +58,8 @@ pub struct Options {
     /// Do not escape control characters when printing to a terminal
     #[arg(long)]
     raw: bool,
+    #[command(flatten)]
+    schemas: SchemaOptions,
 }
 
 /// Who knows `tail -f` writes `logctl tail -f TOPIC`.
@@ -69,6 +72,7 @@ fn format(text: &str) -> Result<Template, String> {
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    let look = Look::new(context, options.format, options.raw, &options.schemas)?;
     let client = context.connect().await?;
     let topics = topics(&client, &options.topics).await?;
     let mut partitions = source::wanted(&topics, &options.partitions)?;
@@ -76,7 +80,6 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         true => led::take_leaderless(&client, &mut partitions).await?,
         false => Vec::new(),
     };
-    let look = Look::new(context, options.format, options.raw);
     let mut reading = Reading::new(&client, look, context.out);
     if options.partitions.is_empty() {
         reading.watch_for_partitions(&partitions);
@@ -110,9 +113,7 @@ async fn follow(
 ) -> Result<Exit, Failure> {
     reading.begin()?;
     let (records, ends) = last(reading.client, partitions, count, counting).await?;
-    let mut text = Vec::new();
-    reading.look.write(&records, &mut text)?;
-    reading.out.data(&text)?;
+    reading.look.print(&records).await?;
     reading.records = records.len() as u64;
     drop(records);
     if until_end {

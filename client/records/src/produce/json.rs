@@ -9,9 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use jiff::Timestamp;
 use logd_client_core::{ConsumedRecord, Record};
+use logd_schemas::{Encoder, Format};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
+
+use super::encoding::{Encoders, encode};
 
 /// The years 1973 to 5138. A recent time in seconds or microseconds is outside of it.
 const PLAUSIBLE_MS: Range<i64> = 100_000_000_000..100_000_000_000_000;
@@ -39,6 +42,14 @@ struct JsonRecord {
     headers: Option<Vec<JsonHeader>>,
     key_encoding: Option<String>,
     value_encoding: Option<String>,
+    #[serde(rename = "key_schema_id")]
+    _key_schema_id: Option<IgnoredAny>,
+    #[serde(rename = "value_schema_id")]
+    _value_schema_id: Option<IgnoredAny>,
+    #[serde(rename = "key_error")]
+    _key_error: Option<IgnoredAny>,
+    #[serde(rename = "value_error")]
+    _value_error: Option<IgnoredAny>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -60,7 +71,11 @@ pub(super) fn begins_document(line: &[u8]) -> bool {
 
 /// Returns the record and the partition that the line names; `None` for a blank line. A record without a timestamp gets
 /// `now_ms`.
-pub(super) fn parse(line: &[u8], now_ms: i64) -> Result<Option<(Record, Option<i32>)>, String> {
+pub(super) fn parse(
+    line: &[u8],
+    now_ms: i64,
+    encoders: &Encoders,
+) -> Result<Option<(Record, Option<i32>)>, String> {
     // Concatenated files have byte order marks after the first line.
     let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
     match line.trim_ascii_start().first() {
@@ -93,17 +108,25 @@ pub(super) fn parse(line: &[u8], now_ms: i64) -> Result<Option<(Record, Option<i
             .map_err(|why| format!("header {:?} {why}", header.name))?;
         headers.push((header.name, value));
     }
-    let content = |name: &str, value, encoding: Option<String>| {
-        let bytes = match value {
-            None => decode(None, encoding),
-            Some(Value::String(text)) => decode(Some(text), encoding),
-            Some(_) if encoding.is_some() => Err("has an encoding, but is not a string".into()),
-            // Serializing it again would reorder fields and round numbers.
-            Some(_) => match fields(line).find(|(field, _)| field == name) {
-                Some((_, range)) => Ok(Some(Bytes::copy_from_slice(line[range].trim_ascii()))),
-                None => Err("is not valid JSON".into()),
-            },
+    let content = |name: &str, value, encoding: Option<String>, encoder: Option<&Encoder>| {
+        // Serializing it again would reorder fields and round numbers.
+        let as_written = || match fields(line).find(|(field, _)| field == name) {
+            Some((_, range)) => Ok(Some(Bytes::copy_from_slice(line[range].trim_ascii()))),
+            None => Err("is not valid JSON".to_owned()),
         };
+        let mut formats = Format::ALL.into_iter().map(Format::name);
+        let decoded_from = formats.find(|format| encoding.as_deref() == Some(*format));
+        let bytes = match (value, decoded_from) {
+            (_, Some(format)) if encoder.is_none() => Err(format!(
+                "was decoded from {format}; pass --{name}-subject or --{name}-schema to encode it again"
+            )),
+            (_, Some(_)) => as_written(),
+            (None, None) => decode(None, encoding),
+            (Some(Value::String(text)), None) => decode(Some(text), encoding),
+            _ if encoding.is_some() => Err("has an encoding, but is not a string".into()),
+            _ => as_written(),
+        };
+        let bytes = bytes.and_then(|bytes| encode(encoder, bytes));
         bytes.map_err(|why| format!("the {name} {why}"))
     };
     let record = ConsumedRecord {
@@ -111,8 +134,13 @@ pub(super) fn parse(line: &[u8], now_ms: i64) -> Result<Option<(Record, Option<i
         partition: -1,
         offset: -1,
         timestamp,
-        key: content("key", json.key, json.key_encoding)?,
-        value: content("value", json.value, json.value_encoding)?,
+        key: content("key", json.key, json.key_encoding, encoders.key.as_ref())?,
+        value: content(
+            "value",
+            json.value,
+            json.value_encoding,
+            encoders.value.as_ref(),
+        )?,
         headers,
     };
     Ok(Some((record.into(), json.partition)))
@@ -167,7 +195,7 @@ mod tests {
 
     #[test]
     fn only_the_value_is_required() {
-        let parsed = |line: &str| parse(line.as_bytes(), 7).unwrap();
+        let parsed = |line: &str| parse(line.as_bytes(), 7, &Encoders::default()).unwrap();
         let plain = Record::value("v").timestamp(7);
         assert_eq!(parsed("\u{feff}{\"value\":\"v\"}\r"), Some((plain, None)));
         let line = r#"{"key":"k","value":null,"partition":2,"timestamp":"1970-01-01T00:00:01Z"}"#;
@@ -195,7 +223,7 @@ mod tests {
             (r#"{"value":"","timestamp":"now"}"#, "is not like"),
             (r#"{"value":"","timestamp_ms":-2}"#, "before 1970"),
         ] {
-            let error = parse(line.as_bytes(), 0).unwrap_err();
+            let error = parse(line.as_bytes(), 0, &Encoders::default()).unwrap_err();
             assert!(error.contains(expected), "{line}: {error}");
         }
     }
@@ -205,6 +233,9 @@ mod tests {
         let value = r#"{"z": 1.10, "value": ["},", 123456789012345678901234567890]}"#;
         let line = format!(r#" {{ "timestamp":1700000000123, "value" : {value} ,"key":42}}"#);
         let record = Record::value(value).key("42").timestamp(1_700_000_000_123);
-        assert_eq!(parse(line.as_bytes(), 0), Ok(Some((record, None))));
+        assert_eq!(
+            parse(line.as_bytes(), 0, &Encoders::default()),
+            Ok(Some((record, None)))
+        );
     }
 }

@@ -7,6 +7,7 @@
 //! Not here: how lines are cut (`lines`) and text is read (`text`); creating the
 //! topic, since a misspelt name should be an error.
 
+mod encoding;
 mod json;
 mod keys;
 mod limit;
@@ -21,6 +22,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use encoding::{Encoders, EncodingOptions, encode};
 use encoding_rs::Encoding;
 use keys::KeyProblem;
 use limit::Limit;
@@ -33,6 +35,7 @@ use logctl_common::signals::Signals;
 use logd_client_core::error::{AdminError, SendError};
 use logd_client_core::{Acks, Client, Delivery, Producer, Record, TopicSetting};
 use logd_client_tools::inspect::partitioners::{self, Partitioner};
+use logd_schemas::limits::JSON_BYTES_MAX;
 use outcome::{Origin, Refused, collect, conclude};
 use placement::PlacementCheck;
 use source::Input;
@@ -116,6 +119,8 @@ pub struct Options {
     #[arg(long, value_name = "all|1", default_value = "all", value_parser = acks)]
     #[arg(allow_hyphen_values = true)]
     acks: Acks,
+    #[command(flatten)]
+    schemas: EncodingOptions,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -177,6 +182,8 @@ fn acks(text: &str) -> Result<Acks, String> {
 pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     options.check_input_format()?;
     source::check(&options.whole)?;
+    let encoders =
+        Encoders::load(context, &options.schemas, &options.topic, options.tombstone).await?;
     let client = context.connect_to_store().await?;
     let info = match lookup::topic(&client.admin(), &options.topic).await {
         // A similar name is probably the source of the dump.
@@ -205,10 +212,15 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         timeout: context.timeout(),
         out: context.out,
     });
+    let bytes_max = match options.input_format {
+        InputFormat::Text => limit.record_bytes(),
+        InputFormat::Json => json::line_bytes_max(limit.record_bytes()),
+    };
     let reading = Reading {
-        bytes_max: match options.input_format {
-            InputFormat::Text => limit.record_bytes(),
-            InputFormat::Json => json::line_bytes_max(limit.record_bytes()),
+        // JSON can be far larger than its encoding.
+        bytes_max: match encoders.is_empty() {
+            true => bytes_max,
+            false => bytes_max.max(JSON_BYTES_MAX),
         },
         exact: options.exact,
         csv: options
@@ -218,7 +230,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         out: context.out,
     };
     if let (true, Input::Lines(Source::File(file))) = (options.keep_partitions, &input) {
-        restore::check_partitions(file, reading, &info).await?;
+        restore::check_partitions(file, reading, &encoders, &info).await?;
     }
     let policy = context.store_policy();
     let producer = client
@@ -244,6 +256,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     let mut feed = Feed {
         producer: &producer,
         options: &options,
+        encoders: &encoders,
         partitions: info.partitions.len(),
         placement,
         limit,
@@ -297,6 +310,7 @@ async fn topic_settings(client: &Client, topic: &str) -> Result<Vec<TopicSetting
 struct Feed<'a> {
     producer: &'a Producer,
     options: &'a Options,
+    encoders: &'a Encoders,
     /// The topic's partition count.
     partitions: usize,
     /// Runs before the first record that it concerns.
@@ -320,7 +334,7 @@ impl Feed<'_> {
             Input::Files => self.files().await,
             Input::Tombstone => {
                 let record = addressed(self.key(), None, self.options);
-                self.send(Origin::Tombstone, record).await
+                self.encode_and_send(Origin::Tombstone, record).await
             }
         }
     }
@@ -421,7 +435,7 @@ impl Feed<'_> {
             Some(problem) => self.surprises.add(problem.describe(), &origin),
             None => {}
         }
-        self.send(origin, record).await
+        self.encode_and_send(origin, record).await
     }
 
     async fn json_line(&mut self, text: &[u8], origin: Origin) -> Result<(), Failure> {
@@ -450,7 +464,7 @@ impl Feed<'_> {
     /// `None` for a blank line.
     fn json_record(&self, line: &[u8]) -> Result<Option<Record>, String> {
         let now_ms = jiff::Timestamp::now().as_millisecond();
-        let Some((record, partition)) = json::parse(line, now_ms)? else {
+        let Some((record, partition)) = json::parse(line, now_ms, self.encoders)? else {
             return Ok(None);
         };
         let record = with_options(record, self.options);
@@ -470,7 +484,7 @@ impl Feed<'_> {
     async fn files(&mut self) -> Result<(), Failure> {
         for path in &self.options.whole {
             let origin = Origin::File(path.display().to_string().into());
-            let (path, out, bytes_max) = (path.clone(), self.out, self.limit.record_bytes());
+            let (path, out, bytes_max) = (path.clone(), self.out, self.reading.bytes_max);
             let (exact, encoding) = (self.options.exact, self.options.encoding);
             // A pipe may be silent for ever, which must not keep Ctrl-C from working.
             let read = source::spawn(move || source::whole(&path, bytes_max, exact, encoding, out));
@@ -480,7 +494,7 @@ impl Feed<'_> {
                         self.surprises.look_at_file(&all, &origin);
                     }
                     let record = addressed(self.key(), value(all, self.options), self.options);
-                    self.send(origin, record).await?;
+                    self.encode_and_send(origin, record).await?;
                 }
                 Err(bytes) => self.refused.add(&origin, &self.limit.refusal(bytes)),
             }
@@ -488,12 +502,29 @@ impl Feed<'_> {
         Ok(())
     }
 
+    /// For a record that has only what [`addressed`] gives it.
+    async fn encode_and_send(&mut self, origin: Origin, record: Record) -> Result<(), Failure> {
+        if self.encoders.is_empty() {
+            return self.send(origin, record).await;
+        }
+        let key = encode(self.encoders.key.as_ref(), record.key_bytes().cloned());
+        let value = encode(self.encoders.value.as_ref(), record.value_bytes().cloned());
+        let reason = match (key, value) {
+            (Ok(key), Ok(value)) => {
+                return self.send(origin, addressed(key, value, self.options)).await;
+            }
+            (Err(why), _) => format!("the key {why}"),
+            (_, Err(why)) => format!("the value {why}"),
+        };
+        self.refused.add(&origin, &reason);
+        Ok(())
+    }
+
     async fn send(&mut self, origin: Origin, record: Record) -> Result<(), Failure> {
         if let Some(check) = self.placement.take_if(|check| check.concerns(&record)) {
             let deleted = self.options.key.as_deref();
-            check
-                .run(deleted.filter(|_| self.options.tombstone))
-                .await?;
+            let deleted = deleted.filter(|_| self.options.tombstone);
+            check.run(deleted, &record).await?;
         }
         match self.producer.send(&self.options.topic, record).await {
             Ok(delivery) => {

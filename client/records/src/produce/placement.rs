@@ -22,8 +22,10 @@ impl PlacementCheck<'_> {
     }
 
     /// Fails if a tombstone for `deleted` would miss that key. Without such a key it only warns.
-    pub async fn run(self, deleted: Option<&str>) -> Result<(), Failure> {
-        let (name, key) = (&self.topic.name, deleted.map(str::as_bytes));
+    pub async fn run(self, deleted: Option<&str>, record: &Record) -> Result<(), Failure> {
+        // With a schema, the stored key differs from its text.
+        let key = deleted.and(record.key_bytes()).map(|key| &key[..]);
+        let name = &self.topic.name;
         match partitioners::check(&self.admin, self.topic, key, self.timeout).await {
             Ok(Finding::Fits) => {}
             Ok(Finding::MissesKey {

@@ -1,7 +1,9 @@
 //! `[console]`: the web console.
 
+use crate::config::convert::optional;
 use crate::config::error::ConfigError;
 use crate::config::setting::{AUTO, settings};
+use std::path::PathBuf;
 
 settings! {
     [console] RawConsole => ConsoleConfig {};
@@ -19,6 +21,20 @@ settings! {
 
     /// A reverse proxy terminates TLS, so the console accepts passwords over plain HTTP.
     behind_tls_proxy: bool = false;
+
+    /// URL of a schema registry with Confluent's REST API, with which the console decodes Avro,
+    /// Protobuf and JSON Schema records; empty: none.
+    schema_registry_url: String = "" => (schema_registry_url: Option<String> = schema_registry_url);
+
+    /// User name for the schema registry's basic authentication; empty: none.
+    schema_registry_user: String = "" => (schema_registry_user: Option<String> = optional);
+
+    /// File whose first line is the password of console.schema_registry_user.
+    schema_registry_password_file: String = "" => (schema_registry_password_file: Option<PathBuf> = optional);
+
+    /// PEM file with the schema registry's certificate authorities, or a directory with ca.crt and a
+    /// client's tls.crt and tls.key; empty: the system's.
+    schema_registry_tls: String = "" => (schema_registry_tls: Option<PathBuf> = optional);
 }
 
 /// `None` for `auto`.
@@ -50,6 +66,15 @@ fn allowed_hosts(hosts: &[String]) -> Result<Vec<String>, ConfigError> {
     Ok(hosts.to_vec())
 }
 
+/// Clients can read settings, so this one must not contain a password. The error does not repeat it.
+fn schema_registry_url(text: &str) -> Result<Option<String>, ConfigError> {
+    if text.contains('@') {
+        let allowed = "a URL without credentials; set console.schema_registry_user and console.schema_registry_password_file";
+        return Err(invalid("console.schema_registry_url", "...", allowed));
+    }
+    optional(text)
+}
+
 fn invalid(key: &'static str, value: &str, allowed: &str) -> ConfigError {
     ConfigError::invalid(key, value.escape_debug(), allowed)
 }
@@ -70,5 +95,11 @@ mod tests {
         for wrong in ["logd", "//other.example", "/a/../b", "/a;b", "/\"><b>"] {
             assert_eq!(path_prefix(wrong).unwrap_err().key(), "console.path_prefix");
         }
+    }
+
+    #[test]
+    fn a_password_in_the_registry_url_is_refused_and_not_repeated() {
+        let error = schema_registry_url("https://ann:hunter2@registry").unwrap_err();
+        assert!(!error.to_string().contains("hunter2"), "{error}");
     }
 }

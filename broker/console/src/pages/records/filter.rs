@@ -72,6 +72,11 @@ impl Filter {
         parts.flatten().any(|bytes| self.is_in(bytes))
     }
 
+    /// Whether a decoded key or value contains the text.
+    pub fn matches_decoded(&self, json: &[u8]) -> bool {
+        self.required.iter().all(|word| word.is_match(json)) && self.is_in(json)
+    }
+
     /// Whether one key, value or header contains the text.
     fn is_in(&self, bytes: &[u8]) -> bool {
         self.regex.is_match(bytes) || {

@@ -16,6 +16,7 @@ use logd_proto::record_batch::Record;
 use serde::Serialize;
 
 use super::super::payload::{Excerpt, Format, Layout, Payload};
+use super::decoding::{Attempts, Decoding};
 use super::merge::Order;
 use super::query::{PAGE_RECORDS, Selection};
 use super::scan::{self, Outcome, Request, Stop};
@@ -67,17 +68,24 @@ pub(super) struct RecordView {
 }
 
 impl RecordExcerpt {
-    pub fn new(partition: i32, record: &Record<'_>, limits: &Limits) -> RecordExcerpt {
+    pub fn new(
+        partition: i32,
+        record: &Record<'_>,
+        decoded: Attempts,
+        limits: &Limits,
+    ) -> RecordExcerpt {
         let part = |bytes| Excerpt::new(bytes, limits.header_bytes);
         let headers = record.headers.iter().take(limits.headers);
         RecordExcerpt {
             partition,
             offset: record.offset,
             timestamp: record.timestamp,
-            key: record.key.map(|key| Excerpt::new(key, limits.key_bytes)),
+            key: record
+                .key
+                .map(|key| Excerpt::decoded(key, decoded.key, limits.key_bytes)),
             value: record
                 .value
-                .map(|value| Excerpt::new(value, limits.value_bytes)),
+                .map(|value| Excerpt::decoded(value, decoded.value, limits.value_bytes)),
             headers: headers.map(|h| (part(h.key), h.value.map(part))).collect(),
             header_count: record.headers.len(),
         }
@@ -163,12 +171,18 @@ async fn read(
     topic: &TopicInfo,
     selection: &Selection,
     ranges: &BTreeMap<i32, Range<i64>>,
+    decoding: &Arc<Decoding>,
 ) -> Outcome<RecordExcerpt> {
     let (filter, timestamps) = (selection.filter.clone(), selection.timestamps());
+    let shared = decoding.clone();
     let select = move |partition, record: &Record<'_>| {
-        let is_match = timestamps.contains(&record.timestamp)
-            && filter.as_ref().is_none_or(|f| f.matches(record));
-        is_match.then(|| RecordExcerpt::new(partition, record, &ROW))
+        let decoded = timestamps
+            .contains(&record.timestamp)
+            .then(|| shared.decode(record))?;
+        let is_match = filter.as_ref().is_none_or(|filter| {
+            filter.matches(record) || decoded.json().any(|json| filter.matches_decoded(json))
+        });
+        is_match.then(|| RecordExcerpt::new(partition, record, decoded, &ROW))
     };
     let request = Request {
         topic,
@@ -180,6 +194,7 @@ async fn read(
     };
     let outcome = scan::scan(&viewer.client().admin(), request).await;
     topic::report_failures(notices, &outcome.failures);
+    decoding.report(notices);
     if let Some(skipped) = outcome.skipped.first() {
         notices.warn(format!("Skipped {skipped}."));
     }
@@ -245,7 +260,8 @@ pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQu
         return refuse(format!("“{text}” is not a position: {error}."));
     }
     let ranges = ranges(&viewer, &notices, &topic, &selection, &logs).await;
-    let outcome = read(&viewer, &notices, &topic, &selection, &ranges).await;
+    let decoding = Decoding::new(&viewer, selection.format);
+    let outcome = read(&viewer, &notices, &topic, &selection, &ranges, &decoding).await;
 
     let is_newest_first = selection.order == Order::NewestFirst;
     let remaining = offset_count(outcome.remaining.values());
@@ -293,7 +309,7 @@ pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQu
         is_complete => outcome.failures.is_empty() && ranges.len() == partitions.len(),
         is_empty => offset_count(logs.values().map(|log| &log.offsets)) == 0,
         limited_to => is_limited.then_some((partitions.end, count)),
-        command => selection.command(&name, count),
+        command => selection.command(&name, count, decoding.registry_url()),
     };
     render::page(&viewer, "records.html", context)
 }
@@ -329,7 +345,8 @@ pub(super) async fn tail(viewer: Viewer, Path(name): Path<String>, query: ListQu
         (*index, seen.clamp(start, end)..end)
     });
     let ranges: BTreeMap<_, _> = ranges.collect();
-    let mut outcome = read(&viewer, &notices, &topic, &selection, &ranges).await;
+    let decoding = Decoding::new(&viewer, selection.format);
+    let mut outcome = read(&viewer, &notices, &topic, &selection, &ranges, &decoding).await;
 
     // The next poll repeats what could not be read at all.
     let has_failed = |index: &i32| outcome.failures.iter().any(|(failed, _)| failed == index);

@@ -1,5 +1,6 @@
 //! A topic's records: the list with its live tail, single records, and the form that produces one.
 
+mod decoding;
 mod filter;
 mod list;
 mod merge;

@@ -23,6 +23,7 @@ pub(super) struct Selection {
     /// Where the first page starts, and the user's words for it.
     pub from: Option<(Destination, String)>,
     pub filter: Option<Filter>,
+    pub format: Format,
     pub committed_only: bool,
     /// Where this page starts. A partition that is missing starts where the first page does.
     pub cursor: BTreeMap<i32, i64>,
@@ -62,6 +63,7 @@ impl Selection {
             filter: given("q")
                 .map(|text| Filter::new(text, format))
                 .transpose()?,
+            format,
             committed_only: given("isolation") == Some("committed"),
         })
     }
@@ -114,7 +116,12 @@ impl Selection {
         offsets.collect::<Vec<_>>().join(".")
     }
 
-    pub fn command(&self, topic: &str, partition_count: i32) -> String {
+    pub fn command(
+        &self,
+        topic: &str,
+        partition_count: i32,
+        schema_registry: Option<&str>,
+    ) -> String {
         let mut command = Command::new("consume").arg(topic);
         if self.partitions != (0..partition_count) {
             for partition in self.partitions.clone() {
@@ -144,6 +151,9 @@ impl Selection {
         };
         if self.committed_only {
             command = command.flag("--committed");
+        }
+        if let Some(url) = schema_registry {
+            command = command.option("--schema-registry", url);
         }
         let command = command.flag("--until-end");
         match &self.filter {

@@ -12,6 +12,7 @@ use logd_proto::record_batch::Record;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::super::payload::{Format, Layout};
+use super::decoding::Decoding;
 use super::list::{Limits, RecordExcerpt};
 use super::merge::Order;
 use super::scan::{self, Request, Select};
@@ -111,25 +112,37 @@ pub(super) async fn page(
     Path(address): Path<Address>,
     query: ListQuery,
 ) -> Response {
-    let select =
-        |partition, record: &Record<'_>| Some(RecordExcerpt::new(partition, record, &DETAIL));
+    let format = Format::parse(query.get("format"));
+    let decoding = Decoding::new(&viewer, format);
+    let shared = decoding.clone();
+    let select = move |partition, record: &Record<'_>| {
+        Some(RecordExcerpt::new(
+            partition,
+            record,
+            shared.decode(record),
+            &DETAIL,
+        ))
+    };
     let record = match find(&viewer, &address, Arc::new(select)).await {
         Ok(record) => record,
         Err(response) => return *response,
     };
     let (name, partition, offset) = address;
-    let command = Command::new("consume")
+    let mut command = Command::new("consume")
         .arg(&name)
         .option("--partition", partition)
         .option("--offset", offset)
         .option("--count", 1);
+    if let Some(url) = decoding.registry_url() {
+        command = command.option("--schema-registry", url);
+    }
     let notices = Notices::default();
+    decoding.report(&notices);
     if query.get("produced").is_some() {
         notices.success("The record was produced.");
     }
-    let format = Format::parse(query.get("format"));
-    let context =
-        values! { name, notices, command, format, record => record.view(format, &DETAIL) };
+    let has_registry = viewer.schema_registry().is_some();
+    let context = values! { name, notices, command, format, has_registry, record => record.view(format, &DETAIL) };
     render::page(&viewer, "record.html", context)
 }
 

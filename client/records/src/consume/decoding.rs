@@ -1,0 +1,155 @@
+//! Decodes the keys and values of consumed records with their schemas.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use logctl_common::context::Context;
+use logctl_common::failure::Failure;
+use logctl_common::output::Out;
+use logd_client_core::ConsumedRecord;
+use logd_schemas::{Decoded, Decoder, Format, Registry, Schema};
+
+use crate::schemas::{SchemaOptions, failure};
+
+/// Every record of a topic can fail alike.
+const WARNINGS_MAX: u64 = 10;
+
+const NO_PREFIX: &str = "it does not start with a schema registry's prefix";
+
+/// What became of a key or value.
+#[derive(Debug, Default)]
+pub enum Outcome {
+    #[default]
+    Unchanged,
+    /// It has been replaced with JSON.
+    Decoded {
+        format: Format,
+        schema_id: Option<u32>,
+    },
+    /// It is unchanged, for this reason.
+    Failed(String),
+}
+
+#[derive(Debug, Default)]
+pub struct Outcomes {
+    pub key: Outcome,
+    pub value: Outcome,
+}
+
+pub struct Decoding {
+    registry: Option<Registry>,
+    key_file: Option<Decoder>,
+    value_file: Option<Decoder>,
+    failures: u64,
+    out: Out,
+}
+
+impl Decoding {
+    /// `None` if the options name no schema.
+    pub fn new(context: &Context, options: &SchemaOptions) -> Result<Option<Decoding>, Failure> {
+        let SchemaOptions {
+            key_schema,
+            value_schema,
+            key_message,
+            value_message,
+            ..
+        } = options;
+        let decoding = Decoding {
+            registry: options.registry(context)?,
+            key_file: from_file("key", key_schema.as_deref(), key_message.as_deref())?,
+            value_file: from_file("value", value_schema.as_deref(), value_message.as_deref())?,
+            failures: 0,
+            out: context.out,
+        };
+        let is_used = decoding.registry.is_some() || key_schema.is_some() || value_schema.is_some();
+        Ok(is_used.then_some(decoding))
+    }
+
+    /// Replaces the key and the value with their JSON. Fails only if the registry does.
+    pub async fn decode(&mut self, record: &mut ConsumedRecord) -> Result<Outcomes, Failure> {
+        // Plain keys are common beside encoded values, so they need no explanation.
+        let has_prefix = |key: &Bytes| logd_schemas::schema_id(key).is_some();
+        let mut outcomes = Outcomes::default();
+        if self.key_file.is_some() || record.key.as_ref().is_some_and(has_prefix) {
+            outcomes.key = self.part(self.key_file.as_ref(), &mut record.key).await?;
+        }
+        outcomes.value = self
+            .part(self.value_file.as_ref(), &mut record.value)
+            .await?;
+        self.report(record, "key", &outcomes.key);
+        self.report(record, "value", &outcomes.value);
+        Ok(outcomes)
+    }
+
+    async fn part(
+        &self,
+        file: Option<&Decoder>,
+        part: &mut Option<Bytes>,
+    ) -> Result<Outcome, Failure> {
+        let decoded = match (&part, file, &self.registry) {
+            (Some(bytes), Some(decoder), _) => decoder.decode(bytes),
+            (Some(bytes), None, Some(registry)) => with_registry(registry, bytes).await?,
+            _ => return Ok(Outcome::Unchanged),
+        };
+        Ok(decoded.map_or_else(Outcome::Failed, |decoded| {
+            *part = Some(decoded.json.into());
+            Outcome::Decoded {
+                format: decoded.format,
+                schema_id: decoded.schema_id,
+            }
+        }))
+    }
+
+    fn report(&mut self, record: &ConsumedRecord, part: &str, outcome: &Outcome) {
+        let Outcome::Failed(reason) = outcome else {
+            return;
+        };
+        self.failures += 1;
+        if self.failures <= WARNINGS_MAX {
+            let (topic, partition, offset) = (&record.topic, record.partition, record.offset);
+            self.out.warn(&format!(
+                "the {part} at offset {offset} of {topic}/{partition} is shown as bytes: {reason}"
+            ));
+        } else if self.failures == WARNINGS_MAX + 1 {
+            self.out
+                .warn("more records are shown as bytes; -o json has the reason for each");
+        }
+    }
+}
+
+fn from_file(
+    part: &str,
+    file: Option<&Path>,
+    message: Option<&str>,
+) -> Result<Option<Decoder>, Failure> {
+    match (file, message) {
+        (Some(file), _) => {
+            let decoder = Schema::read(file).and_then(|schema| Decoder::new(&schema, message));
+            decoder.map(Some).map_err(failure)
+        }
+        (None, Some(_)) => {
+            let needs_file = Failure::usage(format!("--{part}-message requires --{part}-schema"));
+            Err(needs_file.hint("with a registry, each record names its own message"))
+        }
+        (None, None) => Ok(None),
+    }
+}
+
+/// The inner error concerns only these bytes.
+async fn with_registry(
+    registry: &Registry,
+    bytes: &[u8],
+) -> Result<Result<Decoded, String>, Failure> {
+    let Some(id) = logd_schemas::schema_id(bytes) else {
+        return Ok(Err(NO_PREFIX.to_owned()));
+    };
+    let decoder = match registry.cached(id) {
+        Some(known) => known,
+        None => registry.decoder(id).await,
+    };
+    match decoder {
+        Ok(decoder) => Ok(decoder.decode(bytes)),
+        Err(error) if error.concerns_one_schema() => Ok(Err(error.to_string())),
+        Err(error) => Err(failure(error)),
+    }
+}

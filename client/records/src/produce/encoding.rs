@@ -1,0 +1,145 @@
+//! Encodes the JSON of keys and values with their schemas.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use clap::Args;
+use logctl_common::context::Context;
+use logctl_common::failure::Failure;
+use logd_schemas::{Encoder, Registry, Schema};
+
+use crate::schemas::{HEADING, SchemaOptions, failure};
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = HEADING)]
+pub(super) struct EncodingOptions {
+    #[command(flatten)]
+    schemas: SchemaOptions,
+    /// Encode keys with this subject of the registry
+    #[arg(
+        long,
+        value_name = "SUBJECT",
+        requires = "schema_registry",
+        conflicts_with = "key_schema"
+    )]
+    key_subject: Option<String>,
+    /// Encode values with this subject of the registry [default: TOPIC-value, unless --key-subject is given]
+    #[arg(
+        long,
+        value_name = "SUBJECT",
+        requires = "schema_registry",
+        conflicts_with = "value_schema"
+    )]
+    value_subject: Option<String>,
+    /// Version of the keys' subject [default: the latest]
+    #[arg(
+        long,
+        value_name = "N",
+        requires = "key_subject",
+        conflicts_with = "key_schema"
+    )]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    key_subject_version: Option<u32>,
+    /// Version of the values' subject [default: the latest]
+    #[arg(
+        long,
+        value_name = "N",
+        requires = "value_subject",
+        conflicts_with = "value_schema"
+    )]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    value_subject_version: Option<u32>,
+}
+
+/// Without a schema, a key or value stays as it is.
+#[derive(Default)]
+pub(super) struct Encoders {
+    pub key: Option<Encoder>,
+    pub value: Option<Encoder>,
+}
+
+/// The options for either keys or values.
+struct Part<'a> {
+    name: &'static str,
+    file: Option<&'a Path>,
+    subject: Option<&'a str>,
+    version: Option<u32>,
+    message: Option<&'a str>,
+}
+
+impl Encoders {
+    pub async fn load(
+        context: &Context,
+        options: &EncodingOptions,
+        topic: &str,
+        is_tombstone: bool,
+    ) -> Result<Encoders, Failure> {
+        let schemas = &options.schemas;
+        let registry = schemas.registry(context)?;
+        let key = Part {
+            name: "key",
+            file: schemas.key_schema.as_deref(),
+            subject: options.key_subject.as_deref(),
+            version: options.key_subject_version,
+            message: schemas.key_message.as_deref(),
+        };
+        let mut value = Part {
+            name: "value",
+            file: schemas.value_schema.as_deref(),
+            subject: options.value_subject.as_deref(),
+            version: options.value_subject_version,
+            message: schemas.value_message.as_deref(),
+        };
+        if is_tombstone && registry.is_some() && key.subject.is_none() {
+            let failure =
+                Failure::usage("--tombstone with --schema-registry requires --key-subject");
+            return Err(failure.hint("if the topic's keys have no schema, omit --schema-registry"));
+        }
+        let default_subject = format!("{topic}-value");
+        if registry.is_some() && key.subject.is_none() && value.subject.is_none() {
+            if value.file.is_some() {
+                return Err(Failure::usage(
+                    "--schema-registry with --value-schema requires --key-subject",
+                ));
+            }
+            value.subject = Some(&default_subject);
+        }
+        Ok(Encoders {
+            key: key.encoder(registry.as_ref()).await?,
+            value: value.encoder(registry.as_ref()).await?,
+        })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.key.is_none() && self.value.is_none()
+    }
+}
+
+impl Part<'_> {
+    async fn encoder(&self, registry: Option<&Registry>) -> Result<Option<Encoder>, Failure> {
+        let schema = match (self.file, registry.zip(self.subject)) {
+            (Some(file), _) => Schema::read(file),
+            (None, Some((registry, subject))) => registry.subject(subject, self.version).await,
+            (None, None) if self.message.is_some() => {
+                let name = self.name;
+                return Err(Failure::usage(format!(
+                    "--{name}-message requires --{name}-subject or --{name}-schema"
+                )));
+            }
+            (None, None) => return Ok(None),
+        };
+        let encoder = schema.and_then(|schema| Encoder::new(&schema, self.message));
+        encoder.map(Some).map_err(failure)
+    }
+}
+
+/// Null stays null. The error continues "the key" or "the value".
+pub(super) fn encode(
+    encoder: Option<&Encoder>,
+    json: Option<Bytes>,
+) -> Result<Option<Bytes>, String> {
+    match (encoder, json) {
+        (Some(encoder), Some(json)) => Ok(Some(encoder.encode(&json)?.into())),
+        (_, unchanged) => Ok(unchanged),
+    }
+}

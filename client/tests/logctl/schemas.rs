@@ -1,0 +1,210 @@
+//! Records with schemas in `consume`, `tail`, `produce` and the console.
+
+use serde_json::{Value, json};
+
+use crate::broker::Broker;
+use crate::console;
+use crate::stub_registry::StubRegistry;
+
+const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},{"name":"city","type":"string"}]}"#;
+const LYON: &str = r#"{"id":9007199254740993,"city":"Lyon"}"#;
+const OSLO: &str = r#"{"id":2,"city":"Oslo"}"#;
+
+/// `OSLO` with schema 7.
+const OSLO_ENCODED: &str = "\0\0\0\0\x07\x04\x08Oslo";
+
+fn registry() -> StubRegistry {
+    let registry = StubRegistry::start();
+    registry.register(7, "orders-value", json!({"schema": ORDER}));
+    registry.register(8, "orders-key", json!({"schema": r#"["null","string"]"#}));
+    registry
+}
+
+fn with_orders(settings: &[(&'static str, &str)]) -> Broker {
+    let broker = Broker::with(settings);
+    broker
+        .run(&["topic", "create", "orders", "-p", "1"])
+        .code(0);
+    broker
+}
+
+fn line<'a>(words: &'a str, last: &'a str) -> Vec<&'a str> {
+    words.split(' ').chain([last]).collect()
+}
+
+#[test]
+fn json_is_encoded_and_decoded_with_a_registry() {
+    let (registry, broker) = (registry(), with_orders(&[]));
+    let url = &registry.url();
+    let produce = line("produce orders -K | --schema-registry", url);
+    let input = format!("a|{LYON}\nb|{{\"id\":1}}\nc|{OSLO}\n");
+    let produced = broker.run_with(&produce, &input);
+    produced.code(1).says("line 2");
+    produced.says(r#"the value does not fit schema 7: the field "city" is missing"#);
+    let stored = broker.run(&line("tail orders -e -n", "1"));
+    stored.code(0).out(&format!("{OSLO_ENCODED}\n"));
+
+    let before = registry.paths().len();
+    let consumed = broker.run(&line(
+        "consume orders -e -f %k=%v\\n --schema-registry",
+        url,
+    ));
+    consumed.code(0).out(&format!("a={LYON}\nc={OSLO}\n"));
+    consumed.err("read 2 records\n");
+    assert_eq!(registry.paths()[before..], ["/schemas/ids/7"]);
+    let last = broker.run(&line("tail orders -e -n 1 --schema-registry", url));
+    last.code(0).out(&format!("{OSLO}\n"));
+
+    let tombstone = "produce orders --tombstone -k \"a\"";
+    let plain_key = format!("{tombstone} --schema-registry");
+    broker
+        .run(&line(&plain_key, url))
+        .code(2)
+        .says("--key-subject");
+    let encoded_key = format!("{tombstone} --key-subject orders-key --schema-registry");
+    broker.run(&line(&encoded_key, url)).code(0);
+    let last = broker.run(&line("tail orders -e -n 1 -f", "%k %S"));
+    last.code(0).out("\0\0\0\0\x08\x02\x02a -1");
+
+    let unknown = line(
+        "produce orders --value-subject other --schema-registry",
+        url,
+    );
+    broker.run(&unknown).code(3).says(r#"no subject "other""#);
+}
+
+#[test]
+fn a_decoded_dump_is_restored_only_with_schemas() {
+    let (registry, broker) = (registry(), with_orders(&[]));
+    let url = &registry.url();
+    let both = "--key-subject orders-key --value-subject orders-value --schema-registry";
+    let produce = format!("produce orders -K | {both}");
+    let input = format!("\"a\"|{LYON}\nnull|{OSLO}\n");
+    broker.run_with(&line(&produce, url), &input).code(0);
+    let dump = broker.run(&line("consume orders -e -o json --schema-registry", url));
+    let expected = format!(
+        r#""key":"a","value":{LYON},"headers":[],"key_encoding":"avro","value_encoding":"avro","key_schema_id":8,"value_schema_id":7}}"#
+    );
+    assert!(dump.code(0).out.contains(&expected), "{}", dump.out);
+
+    let as_text = broker.run_with(&line("produce orders --input-format", "json"), &dump.out);
+    as_text.code(1).says("the key was decoded from avro");
+    let restore = format!("produce orders --input-format json {both}");
+    broker.run_with(&line(&restore, url), &dump.out).code(0);
+    let stored = broker.run(&line("consume orders -e -o", "json"));
+    let content = |text: &str| {
+        let record: Value = serde_json::from_str(text).expect("JSON");
+        ["key", "value", "timestamp_ms"].map(|field| record[field].clone())
+    };
+    let stored = Vec::from_iter(stored.out.lines().map(content));
+    assert_eq!(stored[..2], stored[2..]);
+}
+
+#[test]
+fn what_cannot_be_decoded_is_shown_as_bytes_with_the_reason() {
+    let (registry, broker) = (registry(), with_orders(&[]));
+    let url = &registry.url();
+    let undecodable = format!("{OSLO_ENCODED}!\n\0\0\0\0\x09?\n{}", "plain\n".repeat(20));
+    let input = format!("{undecodable}{OSLO_ENCODED}\n");
+    broker.run_with(&["produce", "orders"], &input).code(0);
+    let consumed = broker.run(&line("consume orders -e --schema-registry", url));
+    consumed.code(0).out(&format!("{undecodable}{OSLO}\n"));
+    consumed.says(
+        "the value at offset 0 of orders/0 is shown as bytes: cannot decode it with schema 7",
+    );
+    consumed.says("offset 1 of orders/0 is shown as bytes: the registry has no schema 9");
+    assert_eq!(consumed.err.matches("warning").count(), 11);
+    let record = broker.run(&line(
+        "consume orders --offset 21 -n 1 -o json --schema-registry",
+        url,
+    ));
+    let record = record.code(0).json();
+    assert_eq!(record["value"], "plain");
+    assert_eq!(
+        record["value_error"],
+        "it does not start with a schema registry's prefix"
+    );
+}
+
+#[test]
+fn a_group_does_not_commit_records_that_a_failing_registry_kept_it_from_printing() {
+    let (registry, broker) = (registry(), with_orders(&[]));
+    let url = &registry.url();
+    broker
+        .run_with(&["produce", "orders"], OSLO_ENCODED)
+        .code(0);
+    let in_group = line("consume orders -g readers -e --schema-registry", url);
+    registry.respond("/schemas/ids/7", "401 Unauthorized", "");
+    broker
+        .run(&in_group)
+        .code(1)
+        .out("")
+        .says("check the user name and password");
+
+    registry.respond("/schemas/ids/7", "503 Service Unavailable", "");
+    let impatient = line("consume orders -e --timeout 1s --schema-registry", url);
+    // On a busy machine, the broker too can miss that timeout.
+    let mut attempts = (0..100).map(|_| broker.run(&impatient));
+    let unreachable = attempts.find(|ended| ended.err.contains("schema registry"));
+    let unreachable = unreachable.expect("an error about the registry");
+    unreachable
+        .code(5)
+        .says(&format!("cannot reach the schema registry at {url}"));
+
+    registry.register(7, "orders-value", json!({"schema": ORDER}));
+    broker.run(&in_group).code(0).out(&format!("{OSLO}\n"));
+}
+
+#[test]
+fn a_schema_file_replaces_the_registry() {
+    let (broker, directory) = (with_orders(&[]), tempfile::tempdir().expect("a directory"));
+    let file = directory.path().join("order.proto");
+    let source =
+        "syntax = 'proto3'; message Key {} message Order { int32 id = 1; string city = 2; }";
+    std::fs::write(&file, source).expect("it is written");
+    let file = file.to_str().expect("UTF-8");
+    let produce = line("produce orders --value-message Order --value-schema", file);
+    broker.run_with(&produce, OSLO).code(0);
+    let stored = broker.run(&["consume", "orders", "-e"]);
+    stored.code(0).out("\x08\x02\x12\x04Oslo\n");
+    let consumed = broker.run(&line(
+        "consume orders -e --value-message Order --value-schema",
+        file,
+    ));
+    consumed.code(0).out(&format!("{OSLO}\n"));
+    let missing = broker.run(&line("consume orders --value-schema", "missing.avsc"));
+    missing.code(3).says("schema file missing.avsc");
+    let no_file = broker.run(&line("consume orders --value-message", "Order"));
+    no_file.code(2).says("requires --value-schema");
+}
+
+#[test]
+fn the_console_searches_decoded_records_and_says_when_it_cannot() {
+    let registry = registry();
+    let broker = with_orders(&[("console.schema_registry_url", &registry.url())]);
+    let input = format!("{OSLO_ENCODED}\n\0\0\0\0\x07\x06\x08Rome\n{OSLO_ENCODED}\n");
+    broker.run_with(&["produce", "orders"], &input).code(0);
+    let search = |text, format| {
+        let text = console::encoded(text);
+        let page = console::get(
+            &broker,
+            &format!("/topics/orders/records?format={format}&q={text}"),
+        );
+        page.values("id=\"r-0-")
+    };
+    registry.respond("/schemas/ids/7", "401 Unauthorized", "");
+    console::wait_for(
+        &broker,
+        "/topics/orders/records",
+        "check the user name and password",
+    );
+
+    registry.register(7, "orders-value", json!({"schema": ORDER}));
+    assert_eq!(search(r#""id": 3"#, "auto"), ["1"]);
+    assert_eq!(search(r#""city":"oslo""#, "json"), ["2", "0"]);
+    let requests = registry.paths().len();
+    assert!(search("city", "hex").is_empty());
+    assert_eq!(search("00 07 06", "hex"), ["1"]);
+    assert_eq!(search("Rome", "auto"), ["1"]);
+    assert_eq!(registry.paths().len(), requests);
+}
