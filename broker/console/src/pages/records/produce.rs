@@ -181,7 +181,7 @@ async fn check_placement(
         let finding = partitioners::check(&admin, topic, deleted, CHECK_TIMEOUT);
         finding.await.ok()
     };
-    let finding = tokio::time::timeout(CHECK_TIMEOUT, check).await;
+    let finding = tokio::time::timeout(CHECK_TIMEOUT, Box::pin(check)).await;
     let (problem, instead) = match finding.ok().flatten() {
         Some(Finding::Fits) => return Ok(()),
         None if !form.tombstone => return Ok(()),
