@@ -149,12 +149,13 @@ class Deployment(Cluster):
                 raise Pending(rule, f"after {self.deadline} s")
         self.eventually(check)
 
-    def try_logctl(self, *arguments: object) -> subprocess.CompletedProcess[str]:
+    def try_logctl(self, *arguments: object, timeout: int | None = None) -> subprocess.CompletedProcess[str]:
         words = list(map(str, arguments))
-        command = [str(self.environment.current.logd.with_name("logctl")), "--brokers", self.bootstrap, "--timeout", f"{self.deadline}s", *words]
+        command = [str(self.environment.current.logd.with_name("logctl")), "--brokers", self.bootstrap, "--timeout", f"{timeout or self.deadline}s", *words]
+        began = time.strftime("%T", time.gmtime())
         done = subprocess.run(command, input="", capture_output=True, text=True, env=clean_environment(), timeout=3 * self.deadline)
         with open(self.home / "logctl.log", "a") as log:
-            print(time.strftime("%T", time.gmtime()), "$ logctl", *words, f"\n{done.stdout}{done.stderr}exit code {done.returncode}", file=log)
+            print(began, time.strftime("to %T", time.gmtime()), "$ logctl", *words, f"\n{done.stdout}{done.stderr}exit code {done.returncode}", file=log)
         return done
 
     def logctl(self, *arguments: object) -> str:

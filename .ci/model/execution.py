@@ -82,4 +82,5 @@ def run_steps(history: History, environment: Environment, home: pathlib.Path, re
         finally:
             for cluster in system.deployments:
                 cluster.kill()
+            system.servers.close()
             os._exit(0)  # the clients' destructors would wait for the brokers

@@ -11,22 +11,42 @@ from hypothesis.errors import NoSuchExample
 
 import model.operations  # noqa: F401
 from model.history import History, Setup, Step
-from model.operation import OPERATIONS, TOPIC_NAMES
+from model.operation import BUSY, OPERATIONS, TOPIC_NAMES
 
-FEATURES = sorted({operation.feature for operation in OPERATIONS.values()} - {"core"})
+FEATURES = sorted({operation.feature for operation in OPERATIONS.values() if not operation.feature.startswith(BUSY)} - {"core"})
+# The ordinary operations that busy histories have between their own.
+INTERLUDES = ("create-mirror", "consume")
+BUSY_STEPS = 14
 SETTINGS = {"database": None, "deadline": None, "suppress_health_check": list(HealthCheck)}
 
 
-def draw_history(draw: Callable[[Any], Any], always: Collection[str], never: Collection[str]) -> History:
+def is_drawn(name: str, busy: bool) -> bool:
+    return name in INTERLUDES or OPERATIONS[name].feature.startswith(BUSY) == busy
+
+
+def draw_history(draw: Callable[[Any], Any], always: Collection[str], never: Collection[str], busy: bool) -> History:
     """Swarm testing: a history has only some features and names, so those meet often and no other undoes their effects."""
     def one_of(*values: object) -> Any:
         return draw(strategies.sampled_from(values))
 
-    def step(name: str) -> Step:
-        return Step(name, {key: one_of(*(topics if values is TOPIC_NAMES else values)) for key, values in OPERATIONS[name].arguments.items()})
+    def step(name: str, **fixed: object) -> Step:
+        return Step(name, {key: one_of(*(topics if values is TOPIC_NAMES else values)) for key, values in OPERATIONS[name].arguments.items()} | fixed)
 
     features = {"core", *always, *(feature for feature in FEATURES if one_of(False, True))}.difference(never)
     topics = [one_of(*TOPIC_NAMES) for _ in range(one_of(1, 2, 2, 3))]
+    if busy:
+        topics = list(dict.fromkeys([*topics, one_of(*TOPIC_NAMES)]))
+        features |= {one_of("backups", "mirrors")}.difference(never)
+        setup = Setup(
+            brokers=one_of(1, 3, 3, 3, 4), standby_brokers=one_of(1, 1, 3) if "mirrors" in features else 1, bucket="backups" in features, busy=True,
+            upgrade=one_of("no", "automatic", "held") if "upgrades" in features else "no",
+            upload_ms=one_of(1000, 1000, 600_000), sync_ms=one_of(200, 2000), checkpoint_ms=one_of(300, 10_000), codec=one_of("none", "zstd"),
+        )
+        # A link may fail on a compacted topic, and would then need the operator's help.
+        policies = ["delete"] * 3 + ["compact"] * ("mirrors" not in features)
+        first = [step("create-topic", topic=name, replicas=3, policy=one_of(*policies), storage=one_of("backup", "tiered")) for name in topics]
+        names = [name for name, each in OPERATIONS.items() if is_drawn(name, busy) and each.feature.removeprefix(BUSY) in features for _ in range(each.weight)]
+        return History(setup, (*first, *(step(one_of(*names)) for _ in range(BUSY_STEPS))))
     setup = Setup(
         brokers=one_of(1, 1, 2, 3, 3, 4) if features & {"faults", "moves"} else 1,
         standby_brokers=one_of(1, 1, 2, 3) if features >= {"mirrors", "faults"} else 1,
@@ -40,11 +60,11 @@ def draw_history(draw: Callable[[Any], Any], always: Collection[str], never: Col
     return History(setup, (step("create-topic"), *(step(one_of(*names)) for _ in range(one_of(0, 60, 100, 150)))))
 
 
-def generate(seed: str, always: Collection[str] = (), never: Collection[str] = ()) -> History:
+def generate(seed: str, always: Collection[str] = (), never: Collection[str] = (), busy: bool = False) -> History:
     """Hypothesis begins with the simplest example, which has one step. The next is random."""
-    histories = strategies.composite(draw_history)(always, never)
+    histories = strategies.composite(draw_history)(always, never, busy)
     only_generate = settings(phases=[Phase.generate], max_examples=9, **SETTINGS)  # with more, the first tenth are kept small
-    history: History = find(histories, lambda each: len(each.steps) > 1, settings=only_generate, random=random.Random(seed))
+    history: History = find(histories, lambda each: len({step.operation for step in each.steps}) > 1 + busy, settings=only_generate, random=random.Random(seed))
     return history
 
 

@@ -36,6 +36,7 @@ class Setup:
     sync_ms: int = 200
     checkpoint_ms: int = 300
     codec: str = "none"
+    busy: bool = False  # whether applications run during the steps; the bucket is then an S3 server behind a proxy
     probe: bool = False  # whether `health` follows every step, so that no partition is ever idle
 
 

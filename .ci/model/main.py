@@ -18,7 +18,7 @@ from harness import driver
 from harness.report import DEADLINE
 from model.deployment import Build, Environment
 from model.execution import Result, execute
-from model.generation import FEATURES, generate, shrink
+from model.generation import FEATURES, generate, is_drawn, shrink
 from model.history import Coverage, History
 from model.operation import OPERATIONS
 
@@ -31,6 +31,7 @@ def parse_options() -> argparse.Namespace:
     amount.add_argument("--histories", type=int, help="run this many")
     amount.add_argument("--replay", type=pathlib.Path, nargs="+", metavar="FILE", help="run saved histories")
     parser.add_argument("--seed", type=int, default=1, help="its histories are named SEED.1, SEED.2 and so on")
+    parser.add_argument("--busy", action="store_true", help="generate histories in which applications run during the steps")
     parser.add_argument("--always", nargs="+", default=[], choices=FEATURES, help="features that every history has")
     parser.add_argument("--never", nargs="+", default=[], choices=FEATURES, help="features that no history has")
     parser.add_argument("--jobs", type=int, default=1, help="histories at a time")
@@ -60,14 +61,14 @@ def histories(options: argparse.Namespace) -> Iterator[tuple[str, History]]:
         if options.minutes is not None and time.monotonic() - began > 60 * options.minutes:
             return
         name = f"{options.seed}.{number}"
-        yield name, generate(name, options.always, never)
+        yield name, generate(name, options.always, never, options.busy)
 
 
 class Run:
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
         self.environment = Environment(Build.of(pathlib.Path(options.logd)), previous_build(options), options.deadline)
-        self.coverage = Coverage(OPERATIONS)
+        self.coverage = Coverage(name for name in OPERATIONS if options.replay or name == "create-topic" or is_drawn(name, options.busy))
         self.failures: dict[str, list[tuple[str, Result]]] = {}
         self.passed = 0
 

@@ -8,6 +8,8 @@ F = TypeVar("F", bound=Callable[..., None])
 
 # A history uses only a few of these names, so that its operations meet.
 TOPIC_NAMES = ("orders", "orders.eu", "orders-0", "payments", "Payments", "events", "t", "_schemas", "__offsets", "long" * 62)
+TEMPORARY = "temporary-"  # begins the names of the topics that applications create and delete
+BUSY = "busy-"  # begins the features that only busy histories have
 GROUPS = ("billing", "audit/eu:1")
 TRANSACTIONS = ("ledger", "refunds")
 BOOLEANS = (False, True)

@@ -149,6 +149,13 @@ class Log:
             if record.outcome is Outcome.COMMITTED and offset >= self.mirror.end and (record.transaction or offset >= end - markers):
                 record.outcome = Outcome.UNKNOWN
 
+    def doubt_last_offsets(self, end: int) -> None:
+        """A restore appends the markers that follow the backup's end, at offsets that were other records' in the source."""
+        markers = len({record.transaction for record in self.records.values() if record.transaction})
+        for offset, record in self.records.items():
+            if record.outcome is Outcome.COMMITTED and offset >= max(self.backup.end, end - markers):
+                record.outcome = Outcome.UNKNOWN
+
     def fall_back(self, copy: Copy, end: int) -> None:
         """The log is replaced by a copy, which turns out to end at `end`."""
         if lost := [offset for offset in self.required(end) if offset < copy.end]:

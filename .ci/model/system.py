@@ -1,14 +1,18 @@
 """The clusters of one history, beside their model."""
 
+import argparse
+import contextlib
 import json
 import pathlib
 import random
+from typing import Any
 
 from model.clients import Clients
 from model.deployment import LEVEL_HOLD, PASSWORD, USER, Build, Deployment, Environment
 from model.history import Setup
 from model.operation import TOPIC_NAMES, NotApplicable, require
 from model.state import Link, Log, Model, Topic
+from tiered.bucket import BUCKET, Proxy, s3_server
 
 
 class System:
@@ -18,6 +22,13 @@ class System:
         self.random = random.Random(0)  # for keys and values
         self.deployments: list[Deployment] = []
         self.standby: Clients | None = None
+        self.servers = contextlib.ExitStack()
+        self.proxy: Proxy | None = None
+        self.s3: Any = None  # a client that bypasses the proxy
+        if setup.busy and setup.bucket:
+            logd = environment.current.logd
+            endpoint = self.servers.enter_context(s3_server(argparse.Namespace(bucket="logd", logd=logd, logctl=logd.with_name("logctl"), scratch=home)))
+            self.proxy, self.s3 = Proxy(endpoint), endpoint.client(attempts=5)
         build = environment.current if setup.upgrade == "no" else environment.previous
         assert build, "this history upgrades, so it needs --previous"
         self.clients = self.deploy(setup.brokers, build)
@@ -28,8 +39,14 @@ class System:
         return self.clients.cluster
 
     def deploy(self, size: int, build: Build) -> Clients:
-        self.deployments.append(Deployment(self.environment, self.home / f"cluster-{len(self.deployments)}", self.setup, size, build))
-        return Clients(self.deployments[-1], self.setup.codec)
+        cluster = Deployment(self.environment, self.home / f"cluster-{len(self.deployments)}", self.setup, size, build)
+        self.deployments.append(cluster)
+        if self.proxy:
+            endpoint, file = self.proxy.endpoint, cluster.home / "credentials"
+            file.touch(0o600)
+            file.write_text(f"aws_access_key_id={endpoint.access_key}\naws_secret_access_key={endpoint.secret_key}\n")
+            cluster.settings |= {"remote.url": f"s3://{BUCKET}/{cluster.home.name}", "remote.endpoint": endpoint.url, "remote.credentials_file": file}
+        return Clients(cluster, self.setup.codec)
 
     def start(self) -> None:
         if self.setup.acls == "declared":

@@ -3,7 +3,7 @@
 import pathlib
 import unittest
 
-from model.generation import generate, shrink
+from model.generation import generate, is_drawn, shrink
 from model.history import Coverage, History, Setup
 from model.operation import OPERATIONS
 from model.state import DAY_MS, NO_OFFSET, Log, Model, Outcome, Record, Row, Topic, Violation
@@ -109,6 +109,15 @@ class Rules(unittest.TestCase):
         self.rejects("lost", self.log.check_position, "g", 0)
         self.rejects("skips", self.log.check_position, "g", 4)
 
+    def test_a_restore_may_put_its_markers_only_after_the_backup(self):
+        self.write("a", transaction="id")
+        self.model.end_transaction("id", Outcome.COMMITTED)
+        self.write("bcd")
+        self.log.backup.end = 2
+        for end, required in (4, [0, 1, 2]), (2, [0, 1]):
+            self.log.doubt_last_offsets(end)
+            self.assertEqual(self.log.required(), required)
+
     def test_a_failover_may_abort_only_unconfirmed_transactions(self):
         self.write("ab", transaction="id")
         self.model.end_transaction("id", Outcome.COMMITTED)
@@ -124,6 +133,13 @@ class Histories(unittest.TestCase):
         self.assertEqual(history, generate("1.1", always=["mirrors", "settings"]))
         self.assertNotEqual(history, generate("1.2", always=["mirrors", "settings"]))
         self.assertEqual(History.parse(str(history)), history)
+
+    def test_only_busy_histories_have_busy_operations(self):
+        for busy in False, True:
+            history = generate("1.1", busy=busy)
+            self.assertEqual(history.setup.busy, busy)
+            self.assertEqual(any(step.operation.startswith("busy-") for step in history.steps), busy)
+            self.assertEqual(History.parse(str(history)), history)
 
     def test_shrinking_keeps_only_the_steps_that_matter(self):
         def fails(history):
@@ -141,9 +157,9 @@ class Histories(unittest.TestCase):
         self.assertEqual(coverage.adjacent, {("a", "b"), ("b", "c")})
         self.assertEqual(coverage.ordered - coverage.adjacent, {("a", "c")})
 
-    def test_the_saved_histories_have_every_operation(self):
+    def test_the_saved_histories_have_every_ordinary_operation(self):
         saved = [History.parse(path.read_text()) for path in pathlib.Path(__file__).with_name("histories").iterdir()]
-        self.assertEqual({step.operation for history in saved for step in history.steps}, set(OPERATIONS))
+        self.assertEqual({step.operation for history in saved for step in history.steps}, {name for name in OPERATIONS if is_drawn(name, busy=False)})
 
 
 if __name__ == "__main__":

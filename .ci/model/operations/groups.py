@@ -1,6 +1,9 @@
 """Consumer groups and a share group."""
 
+import contextlib
 import time
+from collections.abc import Iterator
+from typing import Any, cast
 
 from confluent_kafka import AcknowledgeType, KafkaException, ShareConsumer, TopicPartition
 
@@ -59,29 +62,41 @@ def share_consume(system: System, topic: str, releases: bool) -> None:
         return [(log.index, offset) for log in logs for offset in log.required() if log.records[offset].accepted is False]
 
     require(cluster.level >= SHARE_LEVEL and backlog() and cluster.can_use("__share_group_state"))
-    cluster.logctl("group", "config", SHARE_GROUP, "-c", "share.auto.offset.reset=earliest", "-c", "share.isolation.level=read_committed")
     deadline, error = time.monotonic() + cluster.deadline, None
-    settings = {"group.id": SHARE_GROUP, "share.acknowledgement.mode": "explicit", "fetch.wait.max.ms": 50}
-    with ShareConsumer(system.clients.settings() | settings) as worker:
-        worker.subscribe([topic])
+    with share_worker(system, [topic]) as worker:
         while waiting := backlog():
             if time.monotonic() > deadline:
                 raise Violation("a share group skips records", f"{len(waiting)} of {topic}, from (partition, offset) {waiting[0]}; last error: {error}")
-            try:
-                messages = worker.poll(0.2)
-            except KafkaException as failure:
-                messages, error = [], failure
-            accepted = []
-            for message in messages:
-                log = logs[message.partition()]
-                log.check_row(row_of(message))
-                if log.records[message.offset()].accepted:
-                    raise Violation("an accepted record is delivered again", f"{log} at {message.offset()}")
-                if releases and message.offset() % 3 == 0 and message.delivery_count() == 1:
-                    worker.acknowledge(message, AcknowledgeType.RELEASE)
-                else:
-                    worker.acknowledge(message, AcknowledgeType.ACCEPT)
-                    accepted.append(log.records[message.offset()])
-            is_confirmed = len(messages) > 0 and not any(worker.commit_sync(cluster.deadline).values())
-            for record in accepted:
-                record.accepted = is_confirmed or None
+            error = process(system, worker, releases, seconds=0.2) or error
+
+
+@contextlib.contextmanager
+def share_worker(system: System, topics: list[str]) -> Iterator[Any]:
+    system.cluster.logctl("group", "config", SHARE_GROUP, "-c", "share.auto.offset.reset=earliest", "-c", "share.isolation.level=read_committed")
+    settings = {"group.id": SHARE_GROUP, "share.acknowledgement.mode": "explicit", "fetch.wait.max.ms": 50}
+    with ShareConsumer(system.clients.settings() | settings) as worker:
+        worker.subscribe(topics)
+        yield worker
+
+
+def process(system: System, worker: Any, releases: bool, seconds: float) -> Exception | None:
+    """Checks and acknowledges the records of one poll. Returns the poll's error."""
+    try:
+        messages = worker.poll(seconds)
+    except KafkaException as error:
+        return cast(Exception, error)
+    accepted = []
+    for message in messages:
+        log = system.model.topics[message.topic()].logs[message.partition()]
+        log.check_row(row_of(message))
+        if log.records[message.offset()].accepted:
+            raise Violation("an accepted record is delivered again", f"{log} at {message.offset()}")
+        if releases and message.offset() % 3 == 0 and message.delivery_count() == 1:
+            worker.acknowledge(message, AcknowledgeType.RELEASE)
+        else:
+            worker.acknowledge(message, AcknowledgeType.ACCEPT)
+            accepted.append(log.records[message.offset()])
+    is_confirmed = len(messages) > 0 and not any(worker.commit_sync(system.cluster.deadline).values())
+    for record in accepted:
+        record.accepted = is_confirmed or None
+    return None

@@ -5,7 +5,7 @@ from typing import Any
 
 from model.checks import check_group, check_records
 from model.deployment import LOSS_TRACKING_LEVEL
-from model.operation import BOOLEANS, GROUPS, TOPIC_NAMES, TRANSACTIONS, operation, require
+from model.operation import BOOLEANS, GROUPS, TEMPORARY, TOPIC_NAMES, TRANSACTIONS, operation, require
 from model.operations.groups import SHARE_GROUP
 from model.state import DEFAULTS, NO_OFFSET, Copy, Link, Model, Pending, Violation
 from model.system import System
@@ -70,7 +70,7 @@ def create_mirror(system: System, rehearsed: bool) -> None:
     model.link = Link()
     for log in model.logs():
         log.mirror = Copy(positions={group: position.including(NO_OFFSET) for group, position in log.positions.items()})
-    command(system, "create", "--topics", "|".join(map(re.escape, TOPIC_NAMES)))
+    command(system, "create", "--topics", "|".join([*map(re.escape, TOPIC_NAMES), f"{TEMPORARY}.*"]))
 
 
 @operation("mirrors", 4, topic=TOPIC_NAMES)
