@@ -19,7 +19,7 @@ from runner.schedule import BY_NAME
 BLOCK = re.compile(r"^(?P<marks>(?: *<!--[^\n]*-->\n)*) *```(?P<language>[^\n]*)\n(?P<text>.*?)^ *```$", re.M | re.S)
 MARK = re.compile(r"<!-- (?P<kind>not run|stage (?P<stage>[\w-]+))(?: `(?P<only>[^`]+)`)?: (?P<reason>.+) -->")
 # Any other language is an error, so that a block of `bash` or `console` is not overlooked.
-LANGUAGES = {"sh", "toml", "yaml", "json", "properties", "rust", "sql", "text", "mermaid"}
+LANGUAGES = {"sh", "toml", "yaml", "json", "properties", "rust", "java", "go", "python", "sql", "text", "mermaid"}
 PASSWORD = "a-password-for-ci"
 ANSWERS = {r"Password of .+: \Z": PASSWORD, r"\[y/N\] \Z": "y"}
 
