@@ -32,6 +32,7 @@ class Applications(Background):
         self.stops: dict[str, float] = {}  # the monotonic time at which a topic's writes, or the TEMPORARY job, stop
         self.next_turn: dict[str, float] = {}  # by transactional id
         self.changed_topics: set[str] = set()  # created or deleted
+        self.created_topics: dict[str, str] = {}  # names by ID
         self.rounds = 0
 
     @contextlib.contextmanager
@@ -109,4 +110,5 @@ class Applications(Background):
         exists = name in model.topics
         cluster.wait("the topics differ", lambda: all((name in broker.metadata(None)["topics"]) == exists for broker in cluster.running))
         if exists:
+            self.created_topics[cluster.eventually(lambda: system.clients.topic_id(name))] = name
             Clients(cluster, system.setup.codec).write(system.log(name, 0), records.new_records(system, 5, 1000))

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicCollection, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
 
 from harness import wire
@@ -128,6 +128,11 @@ class Clients:
     def configs(self, kind: str, name: str) -> dict[str, str]:
         [future] = self.admin.describe_configs([ConfigResource(kind, name)], request_timeout=ATTEMPT_TIMEOUT).values()
         return {name: entry.value for name, entry in future.result().items()}
+
+    def topic_id(self, name: str) -> str:
+        """In hexadecimal, as in the bucket."""
+        found = self.admin.describe_topics(TopicCollection([name]), request_timeout=ATTEMPT_TIMEOUT)[name].result().topic_id
+        return struct.pack(">qq", found.get_most_significant_bits(), found.get_least_significant_bits()).hex()
 
     def end_offset(self, log: Log) -> int:
         def ask() -> int:

@@ -165,7 +165,7 @@ def busy_restore_cluster(system: System, command: str, lost: str, disaster: str,
     assert proxy
     with Load(system, **load).running() as busy:
         with busy.applications.lock:
-            busy.applications.changed_topics.clear()
+            busy.applications.changed_topics, busy.applications.created_topics = set(), {}
             names = cluster.eventually(cluster.topic_names)
         busy.back_up(command)
         if lost != "none":
@@ -199,6 +199,8 @@ def busy_restore_cluster(system: System, command: str, lost: str, disaster: str,
         cluster.logctl("cluster", "restore", *flags)
     cluster.wait_healthy()
     restored, losses = cluster.topic_names(), [error for error in cluster.query("backup", "status")["errors"] if error.startswith("data loss")]
+    for topic_id, name in busy.applications.created_topics.items():
+        losses = [loss.replace(topic_id, name) for loss in losses]  # the backup's metadata lacks these names
     if silent := [name for name in uploaded - restored if not any(name in loss for loss in losses)]:
         raise Violation("a restore leaves a topic behind without reporting a loss", silent)
     if losses and all(any(name in loss for name in changed) for loss in losses):
