@@ -29,6 +29,8 @@ SETTINGS = {
     "group.consumer_heartbeat_interval_ms": 200, "group.consumer_min_heartbeat_interval_ms": 200,
     "share.heartbeat_interval_ms": 200, "share.min_heartbeat_interval_ms": 200,
 }
+# A restore brings back the share group's member, which keeps its partitions until its session expires.
+BUSY_SETTINGS = {"share.session_timeout_ms": 10_000, "share.min_session_timeout_ms": 10_000}
 # Only the user whose permissions are tested logs in.
 SECURED = {"auth.acls": "on", "auth.super_users": "User:ANONYMOUS", "auth.required": "false", "auth.mechanisms": "PLAIN", "auth.cleartext_without_tls": "true"}
 # Builds below these levels do not know the settings.
@@ -68,7 +70,7 @@ class Deployment(Cluster):
             **SETTINGS, **(SECURED if setup.acls != "off" else {}), **({"remote.url": f"file://{self.bucket}"} if setup.bucket else {}),
             "remote.upload_interval_ms": setup.upload_ms, "storage.checkpoint_interval_ms": setup.checkpoint_ms,
             "mirror.config_dir": home, "mirror.topic_sync_interval_ms": setup.sync_ms, "mirror.offset_sync_interval_ms": setup.sync_ms,
-            "topics.single_copy": str(size == 2).lower(),
+            "topics.single_copy": str(size == 2).lower(), **(BUSY_SETTINGS if setup.busy else {}),
         }
 
     @property
