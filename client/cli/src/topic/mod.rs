@@ -60,6 +60,6 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
         Action::Offsets(options) => offsets::run(context, options).await,
         Action::Trim(options) => trim::run(context, options).await,
         Action::Delete(options) => delete::run(context, options).await,
-        Action::Restore(options) => restore::topic(context, options).await,
+        Action::Restore(options) => Box::pin(restore::topic(context, options)).await,
     }
 }
