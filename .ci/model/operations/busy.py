@@ -156,6 +156,16 @@ def verify_without(busy: Load, kind: str) -> None:
         log.backup = confirmed
 
 
+def interrupted_uploads(paths: list[str]) -> list[str]:
+    """The numbers of the partitions whose newest data object no catalog lists yet. A restore rightly reports its records as lost."""
+    newest: dict[tuple[str, str], str] = {}
+    for path in sorted(paths):
+        directory, kind, name = path.rsplit("/", 2)
+        newest[directory, kind] = name.rpartition("-")[0]  # the generation and the revision
+    return [directory.rpartition("/")[2] for (directory, kind), version in newest.items()
+            if kind == "data" and version > newest.get((directory, "catalog"), "")]
+
+
 @operation(BUSY + "backups", 4, command=("now", "verify"), lost=("none", "none", "none", "data", "catalog", "metadata"),
            disaster=("at-once", "at-once", "later", "deletion"), **LOAD)
 def busy_restore_cluster(system: System, command: str, lost: str, disaster: str, **load: Any) -> None:
@@ -203,7 +213,8 @@ def busy_restore_cluster(system: System, command: str, lost: str, disaster: str,
         losses = [loss.replace(topic_id, name) for loss in losses]  # the backup's metadata lacks these names
     if silent := [name for name in uploaded - restored if not any(name in loss for loss in losses)]:
         raise Violation("a restore leaves a topic behind without reporting a loss", silent)
-    if losses and all(any(name in loss for name in changed) for loss in losses):
+    interrupted = [f"/{partition}: offsets from " for partition in interrupted_uploads(source)]
+    if losses and all(any(cause in loss for cause in (*changed, *interrupted)) for loss in losses):
         cluster.logctl("backup", "acknowledge")
     for name in filter(lambda name: name.startswith(TEMPORARY), changed):
         model.topics.pop(name, None)
