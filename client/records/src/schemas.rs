@@ -63,7 +63,7 @@ pub(crate) fn failure(error: Error) -> Failure {
     match error {
         Error::Unreachable(message) => Failure::new(Exit::Unreachable, message)
             .hint("check that the registry is running and that --schema-registry has its URL"),
-        Error::Refused(message) => Failure::new(Exit::Failed, message)
+        Error::Refused(message) | Error::Forbidden(message) => Failure::new(Exit::Failed, message)
             .hint("--help lists the --schema-registry-* options for credentials and certificates"),
         Error::NotFound(message) => Failure::not_found(message),
         Error::Invalid(message) => Failure::new(Exit::Failed, message),

@@ -14,6 +14,9 @@ pub enum Error {
     /// The registry cannot be used with this URL, these certificates or these credentials.
     #[error("{0}")]
     Refused(String),
+    /// The user may not read this schema or subject.
+    #[error("{0}")]
+    Forbidden(String),
     /// The schema, subject or file does not exist.
     #[error("{0}")]
     NotFound(String),
@@ -25,7 +28,10 @@ pub enum Error {
 impl Error {
     /// Whether other schemas of the same registry may still be usable.
     pub fn concerns_one_schema(&self) -> bool {
-        matches!(self, Error::NotFound(_) | Error::Invalid(_))
+        matches!(
+            self,
+            Error::Forbidden(_) | Error::NotFound(_) | Error::Invalid(_)
+        )
     }
 
     pub(crate) fn invalid(message: impl Display) -> Error {

@@ -208,3 +208,25 @@ fn the_console_searches_decoded_records_and_says_when_it_cannot() {
     assert_eq!(search("Rome", "auto"), ["1"]);
     assert_eq!(registry.paths().len(), requests);
 }
+
+#[test]
+fn a_forbidden_schema_concerns_only_its_records() {
+    let registry = registry();
+    let url = &registry.url();
+    let broker = with_orders(&[("console.schema_registry_url", url)]);
+    let forbidden = "\0\0\0\0\x09?";
+    let input = format!("{forbidden}\n{OSLO_ENCODED}\n{forbidden}\n");
+    broker.run_with(&["produce", "orders"], &input).code(0);
+    registry.respond("/schemas/ids/9", "403 Forbidden", "");
+    let consumed = broker.run(&line("consume orders -e --schema-registry", url));
+    consumed
+        .code(0)
+        .out(&format!("{forbidden}\n{OSLO}\n{forbidden}\n"));
+    consumed.says("is shown as bytes: this user may not read schema 9");
+    assert_eq!(registry.paths(), ["/schemas/ids/9", "/schemas/ids/7"]);
+    console::wait_for(&broker, "/topics/orders/records?q=city", "id=\"r-0-1\"");
+
+    registry.respond("/schemas/ids/9", "401 Unauthorized", "");
+    let ended = broker.run(&line("consume orders -e --offset 1 --schema-registry", url));
+    ended.code(1).out(&format!("{OSLO}\n"));
+}

@@ -69,6 +69,15 @@ impl Look {
 
     pub async fn print(&mut self, records: &[ConsumedRecord]) -> Result<(), Failure> {
         self.has_unprinted_records = true;
+        let written = self.write_all(records).await;
+        // The records before a failure are printed too.
+        let flushed = self.flush();
+        written.and(flushed)?;
+        self.has_unprinted_records = false;
+        Ok(())
+    }
+
+    async fn write_all(&mut self, records: &[ConsumedRecord]) -> Result<(), Failure> {
         for record in records {
             let Some(decoding) = &mut self.decoding else {
                 self.write(record, &Outcomes::default())?;
@@ -81,8 +90,6 @@ impl Look {
                 self.flush()?;
             }
         }
-        self.flush()?;
-        self.has_unprinted_records = false;
         Ok(())
     }
 

@@ -213,7 +213,9 @@ impl Api {
                 Error::NotFound(one_line(format!("the registry has no {resource}")))
             }
             401 => self.refused(format!("HTTP {status}; check the user name and password")),
-            403 => self.refused(format!("HTTP {status}; this user may not read {resource}")),
+            403 => Error::Forbidden(one_line(format!(
+                "this user may not read {resource} in the registry (HTTP {status})"
+            ))),
             408 | 429 | 500.. => self.unreachable(format!("HTTP {status}")),
             300..=399 => self.refused(format!(
                 "HTTP {status}; redirects are not followed, so use the final URL"

@@ -114,7 +114,6 @@ async fn a_refusal_says_what_to_check_and_is_not_cached() {
     let redirect = format!("302 Found\r\nlocation: {}/schemas/ids/1", elsewhere.url());
     for (status, expected) in [
         ("401 Unauthorized", "check the user name and password"),
-        ("403 Forbidden", "may not read schema 1"),
         ("404 Not Found", "check the URL"),
         ("200 OK", "its response is not a schema"),
         (&redirect, "redirects are not followed"),
