@@ -16,6 +16,6 @@ mod schema;
 
 pub use codec::{Decoded, Decoder, Encoder};
 pub use error::Error;
-pub use prefix::schema_id;
+pub use prefix::{may_be_long, schema_id};
 pub use registry::{Registry, RegistrySettings};
 pub use schema::{Format, Reference, Schema};

@@ -230,3 +230,30 @@ fn a_forbidden_schema_concerns_only_its_records() {
     let ended = broker.run(&line("consume orders -e --offset 1 --schema-registry", url));
     ended.code(1).out(&format!("{OSLO}\n"));
 }
+
+#[test]
+fn a_key_of_eight_bytes_is_decoded_only_if_keys_have_a_subject() {
+    let registry = registry();
+    let url = &registry.url();
+    let broker = with_orders(&[("console.schema_registry_url", url)]);
+    broker.run(&["topic", "create", "longs", "-p", "1"]).code(0);
+    let key = "\0\0\0\0\x08\x02\x02a";
+    let input = format!("{key}|{OSLO_ENCODED}\n").repeat(2);
+    for topic in ["orders", "longs"] {
+        broker
+            .run_with(&["produce", topic, "-K", "|"], &input)
+            .code(0);
+    }
+    let keys = |topic: &str| {
+        let consume = format!("consume {topic} -e -f %k, --schema-registry");
+        broker.run(&line(&consume, url))
+    };
+    keys("longs").code(0).out(&format!("{key},{key},"));
+    let expected = ["/subjects/longs-key/versions/latest", "/schemas/ids/7"];
+    assert_eq!(registry.paths(), expected);
+    console::wait_for(&broker, "/topics/longs/records?q=city", "id=\"r-0-1\"");
+    assert!(!registry.paths().contains(&"/schemas/ids/8".to_owned()));
+
+    console::wait_for(&broker, "/topics/orders/records?q=%22a%22", "id=\"r-0-1\"");
+    keys("orders").code(0).out(r#""a","a","#);
+}

@@ -7,7 +7,7 @@ use logctl_common::context::Context;
 use logctl_common::failure::Failure;
 use logctl_common::output::Out;
 use logd_client_core::ConsumedRecord;
-use logd_schemas::{Decoded, Decoder, Format, Registry, Schema};
+use logd_schemas::{Decoded, Decoder, Error, Format, Registry, Schema};
 
 use crate::schemas::{SchemaOptions, failure};
 
@@ -67,18 +67,36 @@ impl Decoding {
 
     /// Replaces the key and the value with their JSON. Fails only if the registry does.
     pub async fn decode(&mut self, record: &mut ConsumedRecord) -> Result<Outcomes, Failure> {
-        // Plain keys are common beside encoded values, so they need no explanation.
-        let has_prefix = |key: &Bytes| logd_schemas::schema_id(key).is_some();
-        let mut outcomes = Outcomes::default();
-        if self.key_file.is_some() || record.key.as_ref().is_some_and(has_prefix) {
-            outcomes.key = self.part(self.key_file.as_ref(), &mut record.key).await?;
-        }
-        outcomes.value = self
+        let key = match self.has_encoded_key(record).await {
+            Ok(true) => self.part(self.key_file.as_ref(), &mut record.key).await?,
+            // Plain keys are common beside encoded values, so they need no explanation.
+            Ok(false) => Outcome::Unchanged,
+            Err(error) if error.concerns_one_schema() => Outcome::Failed(error.to_string()),
+            Err(error) => return Err(failure(error)),
+        };
+        let value = self
             .part(self.value_file.as_ref(), &mut record.value)
             .await?;
+        let outcomes = Outcomes { key, value };
         self.report(record, "key", &outcomes.key);
         self.report(record, "value", &outcomes.value);
         Ok(outcomes)
+    }
+
+    async fn has_encoded_key(&self, record: &ConsumedRecord) -> Result<bool, Error> {
+        let (None, Some(registry), Some(key)) = (&self.key_file, &self.registry, &record.key)
+        else {
+            return Ok(self.key_file.is_some());
+        };
+        let has_prefix = logd_schemas::schema_id(key).is_some();
+        if !has_prefix || !logd_schemas::may_be_long(key) {
+            return Ok(has_prefix);
+        }
+        let subject = format!("{}-key", record.topic);
+        match registry.cached_subject(&subject) {
+            Some(known) => known,
+            None => registry.has_subject(&subject).await,
+        }
     }
 
     async fn part(

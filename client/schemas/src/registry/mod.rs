@@ -20,10 +20,13 @@ use cache::Cache;
 
 pub use api::RegistrySettings;
 
-/// How long an ID is known to be missing or unusable. It may be registered later.
+/// How long an ID or a subject is known to be missing or unusable. It may be registered later.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Whether a subject exists, and when it is looked up again unless it does.
+type Existence = (Result<bool, Error>, Instant);
 
 pub struct Registry {
     api: Api,
@@ -31,6 +34,7 @@ pub struct Registry {
     decoders: Mutex<Cache<u32, Arc<Decoder>>>,
     /// Apart from the decoders, so that binary data that only looks like a prefix evicts none of them.
     failures: Mutex<Cache<u32, (Error, Instant)>>,
+    subjects: Mutex<Cache<String, Existence>>,
     /// The schemas that others refer to. Locked during a fetch, so that concurrent callers share its result.
     referenced: tokio::sync::Mutex<Cache<Resource, Arc<Document>>>,
 }
@@ -46,6 +50,7 @@ impl Registry {
             api: Api::new(settings)?,
             decoders: Mutex::default(),
             failures: Mutex::default(),
+            subjects: Mutex::default(),
             referenced: tokio::sync::Mutex::default(),
         })
     }
@@ -88,6 +93,38 @@ impl Registry {
                 Err(_) => {}
             }
             compiled.map(|(decoder, _)| decoder)
+        })
+    }
+
+    /// What [`Registry::has_subject`] returns, if that needs no request.
+    pub fn cached_subject(&self, subject: &str) -> Option<Result<bool, Error>> {
+        let (exists, expiry) = self.subjects.lock().get(&subject.to_owned())?;
+        (exists == Ok(true) || Instant::now() < expiry).then_some(exists)
+    }
+
+    pub fn has_subject<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.timeout;
+            let fetching = timeout_at(deadline, self.referenced.lock()).await;
+            let _fetching = fetching.map_err(|_| self.api.timed_out(self.timeout))?;
+            if let Some(known) = self.cached_subject(subject) {
+                return known;
+            }
+            let resource = Resource::Version {
+                subject: subject.to_owned(),
+                version: None,
+            };
+            let exists = match self.fetch(&resource, deadline).await {
+                Ok(_) => Ok(true),
+                Err(Error::NotFound(_)) => Ok(false),
+                Err(error) if error.concerns_one_schema() => Err(error),
+                Err(error) => return Err(error),
+            };
+            let known = (exists.clone(), Instant::now() + FAILURE_LIFETIME);
+            self.subjects
+                .lock()
+                .insert(subject.to_owned(), known, subject.len());
+            exists
         })
     }
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use logd_proto::record_batch::Record;
-use logd_schemas::{Decoded, Decoder, Registry};
+use logd_schemas::{Decoded, Error, Registry};
 use tokio::runtime::Handle;
 
 use super::super::payload::Format;
@@ -32,6 +32,7 @@ impl Attempts {
 /// Lives for one page.
 pub(super) struct Decoding {
     registry: Option<Arc<Registry>>,
+    key_subject: String,
     runtime: Handle,
     /// Set by the first key or value with a prefix.
     deadline: OnceLock<Instant>,
@@ -41,10 +42,11 @@ pub(super) struct Decoding {
 
 impl Decoding {
     /// The formats Text and Hex show the stored bytes.
-    pub fn new(viewer: &Viewer, format: Format) -> Arc<Decoding> {
+    pub fn new(viewer: &Viewer, topic: &str, format: Format) -> Arc<Decoding> {
         let decodes = matches!(format, Format::Auto | Format::Json);
         Arc::new(Decoding {
             registry: viewer.schema_registry().filter(|_| decodes).cloned(),
+            key_subject: format!("{topic}-key"),
             runtime: Handle::current(),
             deadline: OnceLock::new(),
             trouble: OnceLock::new(),
@@ -54,7 +56,7 @@ impl Decoding {
     /// Blocks while a schema is fetched, so it belongs on a scan's thread.
     pub fn decode(&self, record: &Record<'_>) -> Attempts {
         Attempts {
-            key: record.key.and_then(|key| self.attempt(key)),
+            key: record.key.and_then(|key| self.attempt_key(key)),
             value: record.value.and_then(|value| self.attempt(value)),
         }
     }
@@ -68,28 +70,61 @@ impl Decoding {
         }
         let decoder = match registry.cached(id) {
             Some(known) => known.map_err(|error| error.to_string()),
-            None => self.fetch(registry.clone(), id),
+            None => {
+                let shared = registry.clone();
+                let request = async move { shared.decoder(id).await };
+                self.fetch(registry, &format!("schema {id}"), request)
+            }
         };
         Some(decoder.and_then(|decoder| decoder.decode(bytes)))
     }
 
+    fn attempt_key(&self, key: &[u8]) -> Attempt {
+        let registry = self.registry.as_ref()?;
+        if logd_schemas::schema_id(key).is_none() || !logd_schemas::may_be_long(key) {
+            return self.attempt(key);
+        }
+        let has_subject = match registry.cached_subject(&self.key_subject) {
+            Some(known) => known.map_err(|error| error.to_string()),
+            None => {
+                let (shared, subject) = (registry.clone(), self.key_subject.clone());
+                let request = async move { shared.has_subject(&subject).await };
+                self.fetch(
+                    registry,
+                    &format!("subject {:?}", self.key_subject),
+                    request,
+                )
+            }
+        };
+        match has_subject {
+            Ok(true) => self.attempt(key),
+            Ok(false) => None,
+            Err(why) => Some(Err(why)),
+        }
+    }
+
     /// A fetch that outlasts the page goes on until the registry's own timeout, for the benefit of the next page.
-    fn fetch(&self, registry: Arc<Registry>, id: u32) -> Result<Arc<Decoder>, String> {
+    fn fetch<T: Send + 'static>(
+        &self,
+        registry: &Registry,
+        what: &str,
+        request: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, String> {
         if self.trouble.get().is_none() {
             let (sender, receiver) = mpsc::sync_channel(1);
             let timed_out = registry.timed_out(SOURCE_TIMEOUT);
-            let fetching = async move { sender.send(registry.decoder(id).await).ok() };
+            let fetching = async move { sender.send(request.await).ok() };
             self.runtime.spawn(fetching);
             match receiver
                 .recv_timeout(SOURCE_TIMEOUT)
                 .unwrap_or(Err(timed_out))
             {
-                Ok(decoder) => return Ok(decoder),
+                Ok(fetched) => return Ok(fetched),
                 Err(error) if error.concerns_one_schema() => return Err(error.to_string()),
                 Err(error) => self.trouble.get_or_init(|| error.to_string()),
             };
         }
-        Err(format!("schema {id} could not be loaded"))
+        Err(format!("{what} could not be loaded"))
     }
 
     /// For the page's `logctl` command. `None` unless a record has needed the registry.

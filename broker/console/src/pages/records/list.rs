@@ -260,7 +260,7 @@ pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQu
         return refuse(format!("“{text}” is not a position: {error}."));
     }
     let ranges = ranges(&viewer, &notices, &topic, &selection, &logs).await;
-    let decoding = Decoding::new(&viewer, selection.format);
+    let decoding = Decoding::new(&viewer, &topic.name, selection.format);
     let outcome = read(&viewer, &notices, &topic, &selection, &ranges, &decoding).await;
 
     let is_newest_first = selection.order == Order::NewestFirst;
@@ -345,7 +345,7 @@ pub(super) async fn tail(viewer: Viewer, Path(name): Path<String>, query: ListQu
         (*index, seen.clamp(start, end)..end)
     });
     let ranges: BTreeMap<_, _> = ranges.collect();
-    let decoding = Decoding::new(&viewer, selection.format);
+    let decoding = Decoding::new(&viewer, &topic.name, selection.format);
     let mut outcome = read(&viewer, &notices, &topic, &selection, &ranges, &decoding).await;
 
     // The next poll repeats what could not be read at all.

@@ -113,7 +113,7 @@ pub(super) async fn page(
     query: ListQuery,
 ) -> Response {
     let format = Format::parse(query.get("format"));
-    let decoding = Decoding::new(&viewer, format);
+    let decoding = Decoding::new(&viewer, &address.0, format);
     let shared = decoding.clone();
     let select = move |partition, record: &Record<'_>| {
         Some(RecordExcerpt::new(
