@@ -91,12 +91,21 @@ pub(super) struct Document {
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Link {
     pub name: String,
-    subject: String,
+    pub subject: String,
     /// -1 is the latest.
     version: i64,
 }
 
 impl Link {
+    /// A subject without a context is in the context of the subject that refers to it.
+    pub fn within(&self, parent: &str) -> Link {
+        let mut link = self.clone();
+        if let (None, Some(context)) = (context(&self.subject), context(parent)) {
+            link.subject = format!(":.{context}:{}", self.subject);
+        }
+        link
+    }
+
     pub fn resource(&self) -> Resource {
         Resource::Version {
             subject: self.subject.clone(),
@@ -105,9 +114,20 @@ impl Link {
     }
 }
 
+/// The context of a subject such as `:.prod:orders-value`.
+fn context(subject: &str) -> Option<&str> {
+    Some(subject.strip_prefix(":.")?.split_once(':')?.0)
+}
+
 impl Document {
-    pub fn links(&self) -> &[Link] {
-        self.references.as_deref().unwrap_or_default()
+    /// `subject` is the one by which the document was requested, or empty.
+    pub fn links(&self, subject: &str) -> Vec<Link> {
+        Vec::from_iter(
+            self.references
+                .iter()
+                .flatten()
+                .map(|link| link.within(subject)),
+        )
     }
 
     /// The schema without its references.

@@ -15,7 +15,7 @@ use crate::codec::{Decoder, NO_FORMATS};
 use crate::error::{Error, one_line};
 use crate::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use crate::schema::{Format, Reference, Schema};
-use api::{Api, Document, Resource};
+use api::{Api, Document, Link, Resource};
 use cache::Cache;
 
 pub use api::RegistrySettings;
@@ -135,13 +135,16 @@ impl Registry {
         version: Option<u32>,
     ) -> BoxFuture<'a, Result<Schema, Error>> {
         Box::pin(async move {
-            let (deadline, subject) = (Instant::now() + self.timeout, subject.to_owned());
-            let resource = Resource::Version { subject, version };
+            let deadline = Instant::now() + self.timeout;
+            let resource = Resource::Version {
+                subject: subject.to_owned(),
+                version,
+            };
             let document = self.fetch(&resource, deadline).await?;
             let id = document.id.ok_or_else(|| self.api.not_a_registry())?;
             let mut schema = document.schema(id)?;
             let referenced = &mut Cache::default();
-            self.resolve(&document, &mut schema, referenced, deadline)
+            self.resolve(document.links(subject), &mut schema, referenced, deadline)
                 .await?;
             Ok(schema)
         })
@@ -158,7 +161,7 @@ impl Registry {
         let mut schema = document.schema(id)?;
         // JSON is decoded without its schema.
         if schema.format != Format::JsonSchema {
-            self.resolve(&document, &mut schema, referenced, deadline)
+            self.resolve(document.links(""), &mut schema, referenced, deadline)
                 .await?;
         }
         let bytes = schema.bytes();
@@ -168,17 +171,16 @@ impl Registry {
         }
     }
 
-    /// Adds all that `document` refers to, directly or not.
+    /// Adds the `pending` references, and all that they refer to.
     async fn resolve(
         &self,
-        document: &Document,
+        mut pending: Vec<Link>,
         schema: &mut Schema,
         referenced: &mut Cache<Resource, Arc<Document>>,
         deadline: Instant,
     ) -> Result<(), Error> {
         let name = schema.describe();
         let too_large = |what: String| Err(Error::invalid(format!("cannot use {name}: {what}")));
-        let mut pending = document.links().to_vec();
         let mut seen = BTreeSet::new();
         while schema.bytes() <= SCHEMA_BYTES_MAX {
             let Some(link) = pending.pop() else {
@@ -205,7 +207,7 @@ impl Registry {
                     other
                 }
             };
-            pending.extend_from_slice(other.links());
+            pending.extend(other.links(&link.subject));
             schema.references.push(Reference {
                 name: link.name,
                 text: other.text.clone(),

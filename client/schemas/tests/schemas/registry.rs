@@ -181,3 +181,18 @@ fn settings_that_expose_a_password_are_refused() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_reference_is_in_the_context_of_its_subject() {
+    let stub = StubRegistry::start();
+    let mut outer = record("Outer", "Middle");
+    stub.register(1, "%3A.prod%3Ashop%2FInner", record("Inner", "int"));
+    stub.register(2, "%3A.prod%3Ashop%2FMiddle", record("Middle", "Inner"));
+    stub.register(3, "%3A.prod%3Aouter", outer.clone());
+    outer["references"][0]["subject"] = ":.prod:shop/Middle".into();
+    stub.register(4, "%3A.test%3Aouter", outer);
+    for subject in [":.prod:outer", ":.test:outer"] {
+        let schema = client(&stub).subject(subject, None).await.unwrap();
+        assert_eq!(schema.references.len(), 2);
+    }
+}
