@@ -257,3 +257,23 @@ fn a_key_of_eight_bytes_is_decoded_only_if_keys_have_a_subject() {
     console::wait_for(&broker, "/topics/orders/records?q=%22a%22", "id=\"r-0-1\"");
     keys("orders").code(0).out(r#""a","a","#);
 }
+
+#[test]
+fn values_have_their_default_subject_also_beside_a_key_subject() {
+    let (registry, broker) = (registry(), with_orders(&[]));
+    let url = &registry.url();
+    broker.run(&["topic", "create", "plain"]).code(0);
+    for (topic, stored) in [("orders", OSLO_ENCODED), ("plain", OSLO)] {
+        let produce =
+            format!("produce {topic} -k \"a\" --key-subject orders-key --schema-registry");
+        let produced = broker.run_with(&line(&produce, url), OSLO);
+        let warns = produced
+            .code(0)
+            .err
+            .contains("values are stored as they are");
+        assert_eq!(warns, topic == "plain", "{}", produced.err);
+        broker
+            .run(&["consume", topic, "-e"])
+            .out(&format!("{stored}\n"));
+    }
+}

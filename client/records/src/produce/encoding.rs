@@ -23,7 +23,7 @@ pub(super) struct EncodingOptions {
         conflicts_with = "key_schema"
     )]
     key_subject: Option<String>,
-    /// Encode values with this subject of the registry [default: TOPIC-value, unless --key-subject is given]
+    /// Encode values with this subject of the registry [default: TOPIC-value]
     #[arg(
         long,
         value_name = "SUBJECT",
@@ -103,6 +103,19 @@ impl Encoders {
                 ));
             }
             value.subject = Some(&default_subject);
+        }
+        if let Some(registry) = &registry
+            && value.subject.is_none()
+            && value.file.is_none()
+            && !is_tombstone
+        {
+            match registry.has_subject(&default_subject).await.map_err(failure)? {
+                true => value.subject = Some(&default_subject),
+                false => context.out.warn(&format!(
+                    "the registry has no subject {default_subject:?}, so values are stored as they are\n  \
+                     hint: pass --value-subject if they have a schema"
+                )),
+            }
         }
         Ok(Encoders {
             key: key.encoder(registry.as_ref()).await?,
