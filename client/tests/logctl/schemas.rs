@@ -277,3 +277,55 @@ fn values_have_their_default_subject_also_beside_a_key_subject() {
             .out(&format!("{stored}\n"));
     }
 }
+
+#[test]
+fn a_tombstone_needs_the_schema_version_of_its_key() {
+    let (registry, broker) = (registry(), with_orders(&[]));
+    let url = &registry.url();
+    let produce = |options: &str, input: &str| {
+        let words = format!("produce orders --key-subject orders-key {options} --schema-registry");
+        broker.run_with(&line(&words, url), input)
+    };
+    produce("-K |", &format!("\"a\"|{OSLO}\n\"b\"|{OSLO}\n")).code(0);
+    let latest = json!({"id": 9, "schema": r#"["null","string"]"#}).to_string();
+    registry.respond("/subjects/orders-key/versions/latest", "200 OK", &latest);
+    for (options, input) in [
+        ("--tombstone -k \"a\"", ""),
+        ("--tombstone -k \"a\" -p 0", ""),
+        ("-Z -K |", "\"a\"|\n"),
+    ] {
+        let refused = produce(options, input);
+        refused.code(1).says("the key is stored with schema 8");
+        refused
+            .says("--key-subject-version")
+            .says("stored 0 records");
+    }
+    produce("--tombstone -k \"a\" --key-subject-version 1", "").code(0);
+    produce("--tombstone -k \"a\"", "").code(0);
+
+    // With both versions stored, each needs its own tombstone.
+    produce("-k \"b\"", OSLO).code(0);
+    produce("--tombstone -k \"b\"", "").code(1);
+    let older = produce("--tombstone -k \"b\" --key-subject-version 1", "");
+    older.code(0).says("with other schema IDs");
+    produce("--tombstone -k \"b\"", "").code(0);
+}
+
+#[test]
+fn plain_keys_are_reported_if_keys_have_a_subject() {
+    let (registry, broker) = (registry(), with_orders(&[]));
+    let url = &registry.url();
+    let delete = line("produce orders -Z -K | --schema-registry", url);
+    let refused = broker.run(&delete);
+    refused.code(2).says("--key-subject orders-key");
+    let produce = line("produce orders -k a --schema-registry", url);
+    let produced = broker.run_with(&produce, OSLO);
+    produced.code(0).says("keys are stored as they are");
+    let missing = r#"{"error_code":40401}"#;
+    registry.respond(
+        "/subjects/orders-key/versions/latest",
+        "404 Not Found",
+        missing,
+    );
+    broker.run_with(&delete, "a|\n").code(0);
+}

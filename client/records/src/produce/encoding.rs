@@ -22,7 +22,7 @@ pub(super) struct EncodingOptions {
         requires = "schema_registry",
         conflicts_with = "key_schema"
     )]
-    key_subject: Option<String>,
+    pub key_subject: Option<String>,
     /// Encode values with this subject of the registry [default: TOPIC-value]
     #[arg(
         long,
@@ -39,7 +39,7 @@ pub(super) struct EncodingOptions {
         conflicts_with = "key_schema"
     )]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-    key_subject_version: Option<u32>,
+    pub key_subject_version: Option<u32>,
     /// Version of the values' subject [default: the latest]
     #[arg(
         long,
@@ -58,6 +58,15 @@ pub(super) struct Encoders {
     pub value: Option<Encoder>,
 }
 
+/// What `produce` is asked to store.
+#[derive(Clone, Copy)]
+pub(super) struct Records<'a> {
+    pub topic: &'a str,
+    pub may_have_keys: bool,
+    pub is_tombstone: bool,
+    pub empty_is_null: bool,
+}
+
 /// The options for either keys or values.
 struct Part<'a> {
     name: &'static str,
@@ -71,9 +80,9 @@ impl Encoders {
     pub async fn load(
         context: &Context,
         options: &EncodingOptions,
-        topic: &str,
-        is_tombstone: bool,
+        records: Records<'_>,
     ) -> Result<Encoders, Failure> {
+        let (topic, is_tombstone) = (records.topic, records.is_tombstone);
         let schemas = &options.schemas;
         let registry = schemas.registry(context)?;
         let key = Part {
@@ -117,6 +126,9 @@ impl Encoders {
                 )),
             }
         }
+        if let (Some(registry), None, None) = (&registry, key.subject, key.file) {
+            check_plain_keys(context, registry, records).await?;
+        }
         Ok(Encoders {
             key: key.encoder(registry.as_ref()).await?,
             value: value.encoder(registry.as_ref()).await?,
@@ -126,6 +138,36 @@ impl Encoders {
     pub fn is_empty(&self) -> bool {
         self.key.is_none() && self.value.is_none()
     }
+}
+
+/// A plain key neither replaces nor deletes a key that has a schema.
+async fn check_plain_keys(
+    context: &Context,
+    registry: &Registry,
+    records: Records<'_>,
+) -> Result<(), Failure> {
+    if !records.may_have_keys {
+        return Ok(());
+    }
+    let subject = format!("{}-key", records.topic);
+    let hint = format!("pass --key-subject {subject} to encode them");
+    match registry.has_subject(&subject).await {
+        Ok(false) => {}
+        Ok(true) if records.empty_is_null => {
+            let message = format!(
+                "the subject {subject:?} exists, so tombstones with plain keys would delete nothing"
+            );
+            return Err(Failure::usage(message).hint(format!("{hint}, or omit --schema-registry")));
+        }
+        Ok(true) => context.out.warn(&format!(
+            "the subject {subject:?} exists, but keys are stored as they are\n  hint: {hint}"
+        )),
+        Err(error) if error.concerns_one_schema() => context.out.warn(&format!(
+            "keys are stored as they are, but may have a schema: {error}"
+        )),
+        Err(error) => return Err(failure(error)),
+    }
+    Ok(())
 }
 
 impl Part<'_> {

@@ -9,6 +9,7 @@
 
 mod encoding;
 mod json;
+mod key_versions;
 mod keys;
 mod limit;
 mod outcome;
@@ -24,6 +25,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use encoding::{Encoders, EncodingOptions, encode};
 use encoding_rs::Encoding;
+use key_versions::KeyVersionCheck;
 use keys::KeyProblem;
 use limit::Limit;
 use logctl_common::args::{self, Codec};
@@ -182,8 +184,15 @@ fn acks(text: &str) -> Result<Acks, String> {
 pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     options.check_input_format()?;
     source::check(&options.whole)?;
-    let encoders =
-        Encoders::load(context, &options.schemas, &options.topic, options.tombstone).await?;
+    let records = encoding::Records {
+        topic: &options.topic,
+        may_have_keys: options.key.is_some()
+            || options.key_delimiter.is_some()
+            || options.input_format == InputFormat::Json,
+        is_tombstone: options.tombstone,
+        empty_is_null: options.empty_is_null,
+    };
+    let encoders = Encoders::load(context, &options.schemas, records).await?;
     let client = context.connect_to_store().await?;
     let info = match lookup::topic(&client.admin(), &options.topic).await {
         // A similar name is probably the source of the dump.
@@ -211,6 +220,16 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         is_compacted: partitioners::is_compacted(&settings),
         timeout: context.timeout(),
         out: context.out,
+    });
+    let key_versions = options.schemas.key_subject.is_some().then(|| {
+        let is_selected = options.schemas.key_subject_version.is_some();
+        KeyVersionCheck::new(
+            client.admin(),
+            &info,
+            is_selected,
+            context.timeout(),
+            context.out,
+        )
     });
     let bytes_max = match options.input_format {
         InputFormat::Text => limit.record_bytes(),
@@ -259,6 +278,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         encoders: &encoders,
         partitions: info.partitions.len(),
         placement,
+        key_versions,
         limit,
         reading,
         rows: RowClassifier::new(TableFormat {
@@ -315,6 +335,7 @@ struct Feed<'a> {
     partitions: usize,
     /// Runs before the first record that it concerns.
     placement: Option<PlacementCheck<'a>>,
+    key_versions: Option<KeyVersionCheck<'a>>,
     limit: Limit,
     reading: Reading,
     rows: RowClassifier,
@@ -521,6 +542,16 @@ impl Feed<'_> {
     }
 
     async fn send(&mut self, origin: Origin, record: Record) -> Result<(), Failure> {
+        if let Some(check) = &mut self.key_versions {
+            match check.run(&record).await {
+                Ok(None) => {}
+                Ok(Some(warning)) => self.surprises.add(warning, &origin),
+                Err(reason) => {
+                    self.refused.add(&origin, &reason);
+                    return Ok(());
+                }
+            }
+        }
         if let Some(check) = self.placement.take_if(|check| check.concerns(&record)) {
             let deleted = self.options.key.as_deref();
             let deleted = deleted.filter(|_| self.options.tombstone);

@@ -4,6 +4,7 @@ pub mod destination;
 pub mod last_records;
 pub mod partitioners;
 pub mod reset;
+pub mod schema_keys;
 pub mod times;
 
 mod scanner;

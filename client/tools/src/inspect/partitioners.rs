@@ -18,11 +18,11 @@ use logd_proto::record_batch::Record;
 use super::scanner::{Scanner, scan};
 
 /// How much of a topic is read to find a key, and to judge the partitioner by other keys.
-const SEARCH_BYTES_MAX: usize = 32 << 20;
+pub(super) const SEARCH_BYTES_MAX: usize = 32 << 20;
 const SAMPLE_BYTES_MAX: usize = 1 << 20;
 
 /// Highly compressed batches are counted against those limits at least this often.
-const VISIT_TIME_MAX: Duration = Duration::from_millis(200);
+pub(super) const VISIT_TIME_MAX: Duration = Duration::from_millis(200);
 
 /// A way to choose a key's partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +107,7 @@ pub fn check<'a>(
     })
 }
 
-async fn logs(
+pub(super) async fn logs(
     admin: &Admin,
     topic: &TopicInfo,
     timeout: Duration,
