@@ -75,6 +75,10 @@ impl Encoder {
         })
     }
 
+    pub fn writes_prefix(&self) -> bool {
+        self.schema_id.is_some()
+    }
+
     /// Encodes JSON as a key or value, which has a prefix if the schema is from a registry.
     pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
         let (mut bytes, mut framing) = (Vec::new(), Framing::Bare);

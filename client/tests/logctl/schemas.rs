@@ -329,3 +329,21 @@ fn plain_keys_are_reported_if_keys_have_a_subject() {
     );
     broker.run_with(&delete, "a|\n").code(0);
 }
+
+#[test]
+fn a_schema_file_does_not_restore_a_record_that_had_a_prefix() {
+    let (broker, directory) = (with_orders(&[]), tempfile::tempdir().expect("a directory"));
+    let file = directory.path().join("order.avsc");
+    std::fs::write(&file, ORDER).expect("it is written");
+    let file = file.to_str().expect("UTF-8");
+    let input = format!("{OSLO_ENCODED}\n\x04\x08Oslo\n");
+    broker.run_with(&["produce", "orders"], &input).code(0);
+    let dump = broker.run(&line("consume orders -e -o json --value-schema", file));
+    let restore = line("produce orders --input-format json --value-schema", file);
+    let restored = broker.run_with(&restore, &dump.code(0).out);
+    restored
+        .code(1)
+        .says("line 1")
+        .says("the value has a schema ID");
+    restored.says("stored 1 record");
+}

@@ -42,10 +42,8 @@ struct JsonRecord {
     headers: Option<Vec<JsonHeader>>,
     key_encoding: Option<String>,
     value_encoding: Option<String>,
-    #[serde(rename = "key_schema_id")]
-    _key_schema_id: Option<IgnoredAny>,
-    #[serde(rename = "value_schema_id")]
-    _value_schema_id: Option<IgnoredAny>,
+    key_schema_id: Option<IgnoredAny>,
+    value_schema_id: Option<IgnoredAny>,
     #[serde(rename = "key_error")]
     _key_error: Option<IgnoredAny>,
     #[serde(rename = "value_error")]
@@ -108,7 +106,11 @@ pub(super) fn parse(
             .map_err(|why| format!("header {:?} {why}", header.name))?;
         headers.push((header.name, value));
     }
-    let content = |name: &str, value, encoding: Option<String>, encoder: Option<&Encoder>| {
+    let content = |name: &str,
+                   value,
+                   encoding: Option<String>,
+                   id: Option<IgnoredAny>,
+                   encoder: Option<&Encoder>| {
         // Serializing it again would reorder fields and round numbers.
         let as_written = || match fields(line).find(|(field, _)| field == name) {
             Some((_, range)) => Ok(Some(Bytes::copy_from_slice(line[range].trim_ascii()))),
@@ -117,6 +119,11 @@ pub(super) fn parse(
         let mut formats = Format::ALL.into_iter().map(Format::name);
         let decoded_from = formats.find(|format| encoding.as_deref() == Some(*format));
         let bytes = match (value, decoded_from) {
+            _ if id.is_some() && encoder.is_some_and(|encoder| !encoder.writes_prefix()) => {
+                Err(format!(
+                    "has a schema ID, which --{name}-schema would drop; pass --{name}-subject, or remove `{name}_schema_id`"
+                ))
+            }
             (_, Some(format)) if encoder.is_none() => Err(format!(
                 "was decoded from {format}; pass --{name}-subject or --{name}-schema to encode it again"
             )),
@@ -134,11 +141,18 @@ pub(super) fn parse(
         partition: -1,
         offset: -1,
         timestamp,
-        key: content("key", json.key, json.key_encoding, encoders.key.as_ref())?,
+        key: content(
+            "key",
+            json.key,
+            json.key_encoding,
+            json.key_schema_id,
+            encoders.key.as_ref(),
+        )?,
         value: content(
             "value",
             json.value,
             json.value_encoding,
+            json.value_schema_id,
             encoders.value.as_ref(),
         )?,
         headers,
