@@ -36,6 +36,9 @@ from schemas.registry import Registry
 
 HERE = pathlib.Path(__file__).parent
 PASSWORD = "correct:horse battery"
+# Python registers a descriptor, which declares the entry type of a map, and its message indexes count that type.
+MAP_FIELD = "map<string, sint32> counts = 1;"
+MAP_ENTRY = "repeated CountsEntry counts = 1; message CountsEntry { option map_entry = true; string key = 1; sint32 value = 2; }"
 Pair = tuple[Any, Any]
 
 
@@ -163,7 +166,7 @@ def message(setup: Setup) -> Any:
     pool = descriptor_pool.Default()
     for file in descriptor_pb2.FileDescriptorSet.FromString(compiled.read_bytes()).file:
         serialized = pool.AddSerializedFile(file.SerializeToString()).serialized_pb
-        setup.registry.proto_texts[base64.b64encode(serialized).decode()] = (HERE / file.name).read_text()
+        setup.registry.proto_texts[base64.b64encode(serialized).decode()] = (HERE / file.name).read_text().replace(MAP_FIELD, MAP_ENTRY)
     return lambda name: message_factory.GetMessageClass(pool.FindMessageTypeByName(f"shop.{name}"))
 
 
@@ -187,7 +190,8 @@ def test_protobuf_with_imports_and_message_indexes(setup: Setup, message: Any, n
     (key, value), (own_key, own_value) = setup.read(name, (None, None), 2)
     prefix = len(value) - records[0][1].ByteSize()
     assert own_key == key and own_value[:prefix] == value[:prefix]
-    from_file = setup.logctl("consume", name, "--until-end", "--value-schema", HERE / "shop/order.proto").stdout
+    nested = [f"--value-message={name}"] if "." in name else []
+    from_file = setup.logctl("consume", name, "--until-end", "--value-schema", HERE / "shop/order.proto", *nested).stdout
     assert list(map(json.loads, from_file.splitlines())) == [shown, shown]
 
 

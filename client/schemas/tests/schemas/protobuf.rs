@@ -14,11 +14,10 @@ fn message_indexes_select_the_message() {
     for (message, json, data) in [
         (None, r#"{"first":1}"#, &b"\0\x08\x01"[..]),
         (Some("Second"), r#"{"counts":{}}"#, b"\x02\x02"),
-        // The map's entry type has index 0.
         (
             Some("shop.Second.Inner"),
             r#"{"inner":1}"#,
-            b"\x04\x02\x02\x08\x01",
+            b"\x04\x02\0\x08\x01",
         ),
     ] {
         let codec = Codec::new(&nested, message);
@@ -119,4 +118,27 @@ fn a_syntax_error_has_its_position() {
         reason.starts_with("cannot use schema 7: (schema):2:9: "),
         "{reason}"
     );
+}
+
+#[test]
+fn message_indexes_count_only_declared_map_entries() {
+    let declared = "repeated TagsEntry tags = 1;
+        message TagsEntry { option map_entry = true; string key = 1; string value = 2; }";
+    for package in ["", "package shop.eu;"] {
+        for (tags, first) in [("map<string, string> tags = 1;", 0), (declared, 1)] {
+            let text = format!(
+                "syntax = 'proto3'; {package}
+                message Outer {{ {tags} message A {{ int32 a = 1; }} message B {{ int32 b = 1; }} }}"
+            );
+            let outer = schema(Format::Protobuf, &text, &[]);
+            for (message, json, index) in [
+                ("Outer.A", r#"{"a":1}"#, first),
+                ("Outer.B", r#"{"b":1}"#, first + 1),
+            ] {
+                let (codec, data) = (Codec::new(&outer, Some(message)), [4, 0, 2 * index, 8, 1]);
+                assert_eq!(codec.encode(json).unwrap(), data);
+                assert_eq!(codec.decode(&data).unwrap(), json);
+            }
+        }
+    }
 }

@@ -9,6 +9,7 @@ use protox::{Compiler, Error};
 
 use super::super::json;
 use super::builtin;
+use super::indexes::ImpliedEntries;
 use crate::limits::{DEPTH_MAX, REFERENCES_MAX};
 use crate::schema::{Schema, read_text};
 
@@ -32,6 +33,11 @@ pub(super) fn compile(schema: &Schema) -> Result<FileDescriptor, String> {
     }
     let file = pool.get_file_by_name(&root);
     file.ok_or_else(|| "its file name is not valid".to_owned())
+}
+
+pub(super) fn implied_entries(schema: &Schema) -> Result<ImpliedEntries, String> {
+    let file = parse("(schema)", &schema.text).map_err(|error| format!("{error:?}"))?;
+    Ok(ImpliedEntries::of(file.file_descriptor_proto()))
 }
 
 /// A schema can declare map entries itself, and the library panics on a malformed one.

@@ -21,6 +21,7 @@ const JSON_OPTIONS: SerializeOptions = SerializeOptions::new()
 /// The messages of one `.proto` file.
 pub(super) struct Messages {
     file: FileDescriptor,
+    implied: indexes::ImpliedEntries,
     /// The one that the user named, or the first.
     chosen: MessageDescriptor,
     /// Whether the user's choice overrides a record's message indexes.
@@ -36,6 +37,7 @@ impl Messages {
         };
         Ok(Messages {
             file,
+            implied: compile::implied_entries(schema)?,
             chosen,
             is_named: name.is_some(),
         })
@@ -51,7 +53,7 @@ impl Messages {
         if framing == Framing::Prefixed {
             let indexes = indexes::read(&mut data)?;
             if !self.is_named {
-                descriptor = indexes::resolve(&self.file, &indexes)?;
+                descriptor = indexes::resolve(&self.file, &self.implied, &indexes)?;
             }
         }
         limits::check(&descriptor, data)?;
@@ -76,7 +78,7 @@ impl Messages {
         let message = DynamicMessage::deserialize(self.chosen.clone(), json.into_value()?);
         let message = message.map_err(|error| error.to_string())?;
         if framing == Framing::Prefixed {
-            indexes::write(&self.chosen, out);
+            indexes::write(&self.chosen, &self.implied, out);
         }
         message.encode(out).map_err(|error| error.to_string())
     }
