@@ -1,6 +1,8 @@
 //! Converts the keys or values of one schema, with or without a registry's prefix.
 
-use crate::conversion::{Conversion, Framing};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::conversion::{Conversion, Framing, too_slow};
 use crate::error::{Error, one_line};
 #[cfg(feature = "formats")]
 use crate::formats::{decoding, encoding};
@@ -63,16 +65,45 @@ pub struct Encoder {
     encode: Conversion,
     name: String,
     schema_id: Option<u32>,
+    validates: bool,
+    has_timed_out: AtomicBool,
 }
 
 impl Encoder {
     /// `message` names a Protobuf message. The default is the first.
     pub fn new(schema: &Schema, message: Option<&str>) -> Result<Encoder, Error> {
+        Encoder::with_validation(schema, message, true)
+    }
+
+    /// Without `validate`, a JSON Schema accepts any JSON. The other formats ignore it.
+    pub fn with_validation(
+        schema: &Schema,
+        message: Option<&str>,
+        validate: bool,
+    ) -> Result<Encoder, Error> {
+        let is_json = schema.format == Format::JsonSchema;
+        let encode = match is_json && !validate {
+            // Decoding JSON only removes its white space.
+            true => decoding(schema, message),
+            false => encoding(schema, message),
+        };
         Ok(Encoder {
-            encode: encoding(schema, message).map_err(|why| unusable(schema, &why))?,
+            encode: encode.map_err(|why| unusable(schema, &why))?,
             name: schema.describe(),
             schema_id: schema.id,
+            validates: is_json && validate,
+            has_timed_out: AtomicBool::new(false),
         })
+    }
+
+    /// Whether it validates with a JSON Schema.
+    pub fn validates(&self) -> bool {
+        self.validates
+    }
+
+    /// Whether a validation has exceeded its time. It still uses a thread and memory, so the process should end.
+    pub fn has_timed_out(&self) -> bool {
+        self.has_timed_out.load(Ordering::Relaxed)
     }
 
     pub fn writes_prefix(&self) -> bool {
@@ -88,6 +119,13 @@ impl Encoder {
         }
         match (self.encode)(json, framing, &mut bytes) {
             Ok(()) => Ok(bytes),
+            Err(why) if why == too_slow() => {
+                self.has_timed_out.store(true, Ordering::Relaxed);
+                Err(one_line(format!(
+                    "cannot be checked with {}: {why}",
+                    self.name
+                )))
+            }
             Err(why) => Err(one_line(format!("does not fit {}: {why}", self.name))),
         }
     }

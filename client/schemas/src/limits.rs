@@ -1,5 +1,7 @@
 //! The limits of schemas and records. `docs/schemas.md` states them.
 
+use std::time::Duration;
+
 /// Levels of objects and arrays in a record's JSON.
 pub const DEPTH_MAX: usize = 64;
 
@@ -17,3 +19,6 @@ pub const SCHEMA_BYTES_MAX: usize = 2 << 20;
 
 /// Other schemas that a schema refers to, directly or not.
 pub const REFERENCES_MAX: usize = 100;
+
+/// The time to validate a record with a JSON Schema. A recursive `oneOf` can take exponential time.
+pub const VALIDATION_TIME_MAX: Duration = Duration::from_secs(10);

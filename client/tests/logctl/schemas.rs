@@ -347,3 +347,32 @@ fn a_schema_file_does_not_restore_a_record_that_had_a_prefix() {
         .says("the value has a schema ID");
     restored.says("stored 1 record");
 }
+
+#[test]
+fn validation_has_a_deadline_and_can_be_skipped() {
+    let (registry, broker) = (registry(), with_orders(&[]));
+    let url = &registry.url();
+    let branch = json!({"items": {"$ref": "#"}});
+    let nested = format!("{}{}", "[".repeat(60), "]".repeat(60));
+    for (schema, input, reason) in [
+        (json!({"multipleOf": 0.01}), "19.99", "does not fit"),
+        (json!({"pattern": "^(?=a)"}), "\"a\"", "cannot use schema 9"),
+        (
+            json!({"oneOf": [branch, branch]}),
+            &*nested,
+            "line 1 takes more than 10 seconds",
+        ),
+    ] {
+        let document = json!({"schemaType": "JSON", "schema": schema.to_string()});
+        registry.register(9, "orders-value", document);
+        let refused = broker.run_with(&line("produce orders --schema-registry", url), input);
+        refused.code(1).says(reason).says("--no-schema-validation");
+        let unchecked = line(
+            "produce orders --no-schema-validation --schema-registry",
+            url,
+        );
+        broker.run_with(&unchecked, input).code(0);
+        let stored = broker.run(&line("tail orders -e -n", "1"));
+        stored.out(&format!("\0\0\0\0\x09{input}\n"));
+    }
+}

@@ -1,14 +1,19 @@
 //! Encodes the JSON of keys and values with their schemas.
 
+use std::fmt::Display;
 use std::path::Path;
 
 use bytes::Bytes;
 use clap::Args;
 use logctl_common::context::Context;
-use logctl_common::failure::Failure;
-use logd_schemas::{Encoder, Registry, Schema};
+use logctl_common::failure::{Exit, Failure};
+use logd_schemas::limits::VALIDATION_TIME_MAX;
+use logd_schemas::{Encoder, Format, Registry, Schema};
+use serde::de::IgnoredAny;
 
 use crate::schemas::{HEADING, SchemaOptions, failure};
+
+const SKIP_VALIDATION: &str = "--no-schema-validation skips the validation";
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = HEADING)]
@@ -49,6 +54,9 @@ pub(super) struct EncodingOptions {
     )]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     value_subject_version: Option<u32>,
+    /// Accept any JSON for a JSON Schema, without validating it
+    #[arg(long)]
+    no_schema_validation: bool,
 }
 
 /// Without a schema, a key or value stays as it is.
@@ -129,10 +137,30 @@ impl Encoders {
         if let (Some(registry), None, None) = (&registry, key.subject, key.file) {
             check_plain_keys(context, registry, records).await?;
         }
+        let validate = !options.no_schema_validation;
         Ok(Encoders {
-            key: key.encoder(registry.as_ref()).await?,
-            value: value.encoder(registry.as_ref()).await?,
+            key: key.encoder(registry.as_ref(), validate).await?,
+            value: value.encoder(registry.as_ref(), validate).await?,
         })
+    }
+
+    pub fn has_timed_out(&self) -> bool {
+        self.key
+            .iter()
+            .chain(&self.value)
+            .any(Encoder::has_timed_out)
+    }
+
+    /// Fails after a validation has exceeded its time, because only the end of the process stops it.
+    pub fn check_time(&self, origin: &dyn Display) -> Result<(), Failure> {
+        if self.has_timed_out() {
+            let message = format!(
+                "validating {origin} takes more than {} seconds; it and the remaining input were not stored",
+                VALIDATION_TIME_MAX.as_secs()
+            );
+            return Err(Failure::new(Exit::Failed, message).hint(SKIP_VALIDATION));
+        }
+        Ok(())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -171,7 +199,11 @@ async fn check_plain_keys(
 }
 
 impl Part<'_> {
-    async fn encoder(&self, registry: Option<&Registry>) -> Result<Option<Encoder>, Failure> {
+    async fn encoder(
+        &self,
+        registry: Option<&Registry>,
+        validate: bool,
+    ) -> Result<Option<Encoder>, Failure> {
         let schema = match (self.file, registry.zip(self.subject)) {
             (Some(file), _) => Schema::read(file),
             (None, Some((registry, subject))) => registry.subject(subject, self.version).await,
@@ -183,8 +215,14 @@ impl Part<'_> {
             }
             (None, None) => return Ok(None),
         };
-        let encoder = schema.and_then(|schema| Encoder::new(&schema, self.message));
-        encoder.map(Some).map_err(failure)
+        let schema = schema.map_err(failure)?;
+        match Encoder::with_validation(&schema, self.message, validate) {
+            Ok(encoder) => Ok(Some(encoder)),
+            Err(error) if schema.format == Format::JsonSchema && self.message.is_none() => {
+                Err(failure(error).hint(SKIP_VALIDATION))
+            }
+            Err(error) => Err(failure(error)),
+        }
     }
 }
 
@@ -194,7 +232,15 @@ pub(super) fn encode(
     json: Option<Bytes>,
 ) -> Result<Option<Bytes>, String> {
     match (encoder, json) {
-        (Some(encoder), Some(json)) => Ok(Some(encoder.encode(&json)?.into())),
+        (Some(encoder), Some(json)) => match encoder.encode(&json) {
+            Ok(bytes) => Ok(Some(bytes.into())),
+            Err(why)
+                if encoder.validates() && serde_json::from_slice::<IgnoredAny>(&json).is_ok() =>
+            {
+                Err(format!("{why}; {SKIP_VALIDATION}"))
+            }
+            Err(why) => Err(why),
+        },
         (_, unchanged) => Ok(unchanged),
     }
 }

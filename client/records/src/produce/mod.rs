@@ -250,6 +250,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     };
     if let (true, Input::Lines(Source::File(file))) = (options.keep_partitions, &input) {
         restore::check_partitions(file, reading, &encoders, &info).await?;
+        encoders.check_time(&"a line")?;
     }
     let policy = context.store_policy();
     let producer = client
@@ -473,7 +474,7 @@ impl Feed<'_> {
             Ok(None) => {}
             Err(reason) => self.refused.add(&origin, &reason),
         }
-        Ok(())
+        self.encoders.check_time(&origin)
     }
 
     /// Quotes the line, so that a title or data in place of the header is noticed.
@@ -538,7 +539,7 @@ impl Feed<'_> {
             (_, Err(why)) => format!("the value {why}"),
         };
         self.refused.add(&origin, &reason);
-        Ok(())
+        self.encoders.check_time(&origin)
     }
 
     async fn send(&mut self, origin: Origin, record: Record) -> Result<(), Failure> {

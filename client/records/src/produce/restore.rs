@@ -43,7 +43,11 @@ async fn partitions_needed(
     let mut needed = 0;
     while let Some(chunk) = chunks.recv().await {
         for text in chunk?.into_iter().filter_map(|line| line.text.ok()) {
-            if let Ok(Some((_, Some(partition @ 0..)))) = json::parse(&text, 0, encoders) {
+            let parsed = json::parse(&text, 0, encoders);
+            if encoders.has_timed_out() {
+                return Ok(needed);
+            }
+            if let Ok(Some((_, Some(partition @ 0..)))) = parsed {
                 needed = needed.max(partition as u64 + 1);
             }
         }

@@ -1,13 +1,16 @@
 //! Validates JSON against a JSON Schema.
 
 use std::error::Error;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 
 use boon::{Compiler, Draft, SchemaIndex, Schemas, UrlLoader};
 use serde_json::Value;
 use url::Url;
 
 use super::json::Json;
-use crate::limits::ENCODED_VALUES_MAX;
+use crate::conversion::too_slow;
+use crate::limits::{ENCODED_VALUES_MAX, VALIDATION_TIME_MAX};
 use crate::schema::{Reference, Schema, read_text};
 
 /// The base of relative references in a schema that has neither a file nor an `$id`.
@@ -17,7 +20,7 @@ const REGISTRY_BASE: &str = "registry:///";
 const STACK_BYTES: usize = 256 << 20;
 
 pub(super) struct Validator {
-    schemas: Schemas,
+    schemas: Arc<Schemas>,
     root: SchemaIndex,
 }
 
@@ -49,18 +52,32 @@ impl Validator {
         compiler.add_resource(&location, root).map_err(describe)?;
         let root = compiler.compile(&location, &mut schemas);
         let root = root.map_err(describe)?;
-        Ok(Validator { schemas, root })
+        Ok(Validator {
+            schemas: Arc::new(schemas),
+            root,
+        })
     }
 
+    /// The library cannot be interrupted, so a validation that exceeds its time goes on in the background.
     pub fn validate(&self, json: &[u8]) -> Result<(), String> {
         let value = Json::parse(json, ENCODED_VALUES_MAX)?.into_value()?;
-        with_large_stack(|| {
-            self.schemas.validate(&value, self.root).map_err(|error| {
+        let (schemas, root) = (self.schemas.clone(), self.root);
+        let (sender, receiver) = mpsc::sync_channel(1);
+        let builder = std::thread::Builder::new().stack_size(STACK_BYTES);
+        let thread = builder.spawn(move || {
+            let result = schemas.validate(&value, root).map_err(|error| {
                 // The first line only names the schema.
                 let text = error.to_string();
                 joined(text.split_once('\n').map_or(&text, |(_, causes)| causes))
-            })
-        })
+            });
+            sender.send(result).ok();
+        });
+        thread.map_err(|error| format!("cannot start a thread: {error}"))?;
+        match receiver.recv_timeout(VALIDATION_TIME_MAX) {
+            Ok(result) => result,
+            Err(RecvTimeoutError::Timeout) => Err(too_slow()),
+            Err(RecvTimeoutError::Disconnected) => Err("the validator has failed".to_owned()),
+        }
     }
 }
 
