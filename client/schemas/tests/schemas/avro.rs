@@ -231,3 +231,15 @@ fn a_file_reads_records_with_and_without_a_prefix() {
     let error = Schema::read(&path.with_extension("txt")).unwrap_err();
     assert!(error.to_string().contains("must end in .avsc"), "{error}");
 }
+
+#[test]
+fn a_union_takes_double_if_float_would_lose_digits() {
+    let codec = avro(r#"["float","double"]"#);
+    for (json, expected) in [
+        ("0.1", r#"{"float":0.1}"#),
+        ("0.123456789012", r#"{"double":0.123456789012}"#),
+        (r#"{"float":0.50000000001}"#, r#"{"float":0.5}"#),
+    ] {
+        assert_eq!(codec.round_trip(json), expected);
+    }
+}

@@ -200,8 +200,12 @@ impl Writer<'_> {
             }
             _ => None,
         };
-        let may_fit = |position: &usize| {
-            matches!(types[branches[*position]].kind, Kind::Null) == matches!(json, Json::Null)
+        let has_double = branches
+            .iter()
+            .any(|i| matches!(types[*i].kind, Kind::Double));
+        let may_fit = |position: &usize| match &types[branches[*position]].kind {
+            Kind::Float if has_double && loses_digits_as_float(json) => false,
+            kind => matches!(kind, Kind::Null) == matches!(json, Json::Null),
         };
         let plain = (0..branches.len()).filter(may_fit).map(|at| (at, json));
         // The form that decoding writes comes first, so that it always returns to the same branch.
@@ -284,6 +288,15 @@ fn float<T: Copy + std::str::FromStr>(json: &Json, is_finite: fn(T) -> bool) -> 
         _ => None,
     };
     number.ok_or_else(|| unexpected(&format!("a {}-bit float", 8 * size_of::<T>()), json))
+}
+
+/// Whether a float would be decoded as another number than a double.
+fn loses_digits_as_float(json: &Json) -> bool {
+    let Json::Number(digits) = json else {
+        return false;
+    };
+    let shown = digits.parse::<f32>().map(|float| float.to_string());
+    shown.and_then(|shown| shown.parse::<f64>()) != digits.parse::<f64>()
 }
 
 /// The content of a bytes or fixed type.
