@@ -243,3 +243,14 @@ fn a_union_takes_double_if_float_would_lose_digits() {
         assert_eq!(codec.round_trip(json), expected);
     }
 }
+
+#[test]
+fn a_decimal_of_kafka_connect_may_have_a_negative_scale() {
+    let codec = avro(
+        r#"{"type":"bytes","logicalType":"decimal","precision":10,"scale":-2,
+        "connect.name":"org.apache.kafka.connect.data.Decimal"}"#,
+    );
+    assert_eq!(codec.encode(r#""1200""#).unwrap(), b"\x02\x0c");
+    assert_eq!(codec.round_trip(r#""12E+2""#), r#""12E+2""#);
+    assert_fails(codec.encode("1250"), "10 digits times 1E+2");
+}

@@ -324,8 +324,10 @@ fn unscaled(json: &Json, size: Option<usize>, of: DecimalType) -> Result<Vec<u8>
     let decimal = json.text().and_then(Decimal::parse);
     let decimal = decimal.and_then(|decimal| decimal.with_scale(scale));
     let decimal = decimal.filter(|decimal| decimal.precision() <= precision);
-    let expected =
-        format!("a decimal with up to {precision} digits, {scale} of them after the point");
+    let expected = match scale {
+        0.. => format!("a decimal with up to {precision} digits, {scale} of them after the point"),
+        _ => format!("up to {precision} digits times 1E+{}", scale.unsigned_abs()),
+    };
     let bytes = decimal
         .ok_or_else(|| unexpected(&expected, json))?
         .to_bytes();

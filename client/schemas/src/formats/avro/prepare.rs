@@ -13,6 +13,9 @@ const PRIMITIVES: [&str; 8] = [
     "null", "boolean", "int", "long", "float", "double", "bytes", "string",
 ];
 
+/// Unlike Avro's own decimal, it may have a negative scale.
+const CONNECT_DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
+
 /// Limits the sum, over all records, of the records that each of them always contains.
 const CONTAINED_RECORDS_MAX: u64 = 500_000;
 
@@ -49,8 +52,17 @@ impl Preparation {
         };
         if text(object, "logicalType") == Some("decimal") {
             object.entry("scale").or_insert(0.into());
-            // The specification says to ignore an invalid logical type.
-            if !object["scale"].is_u64() || !object.get("precision").is_some_and(Value::is_u64) {
+            let is_connect = text(object, "connect.name") == Some(CONNECT_DECIMAL);
+            let scale = object["scale"]
+                .as_i64()
+                .and_then(|scale| i32::try_from(scale).ok());
+            if let Some(scale) = scale.filter(|scale| *scale >= 0 || is_connect)
+                && object.get("precision").is_some_and(Value::is_u64)
+            {
+                // The parser takes only an unsigned scale, so a negative one passes through it in two's complement.
+                object.insert("scale".to_owned(), scale.cast_unsigned().into());
+            } else {
+                // The specification says to ignore an invalid logical type.
                 for key in ["logicalType", "scale", "precision"] {
                     object.remove(key);
                 }

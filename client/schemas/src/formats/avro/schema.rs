@@ -139,10 +139,10 @@ fn convert(nodes: &[SchemaNode], index: usize, preparation: &Preparation) -> Typ
     let node = &nodes[index];
     let logical = node.logical_type.as_ref().map_or("", LogicalType::as_str);
     let decimal = match &node.logical_type {
-        Some(LogicalType::Decimal(decimal)) => {
-            let (precision, scale) = (decimal.precision, decimal.scale.try_into().ok());
-            scale.map(|scale| DecimalType { precision, scale })
-        }
+        Some(LogicalType::Decimal(decimal)) => Some(DecimalType {
+            precision: decimal.precision,
+            scale: decimal.scale.cast_signed(),
+        }),
         _ => None,
     };
     let bytes = |size| Kind::Bytes { size, decimal };
