@@ -142,3 +142,17 @@ fn message_indexes_count_only_declared_map_entries() {
         }
     }
 }
+
+#[test]
+fn wrong_input_is_refused_with_its_field() {
+    let text = "syntax = 'proto2'; message M { required uint64 id = 1; repeated M parts = 2; }";
+    let codec = Codec::new(&schema(Format::Protobuf, text, &[]), None);
+    assert_eq!(codec.encode(r#"{"id":0}"#).unwrap(), b"\0\x08\0");
+    for incomplete in ["{}", r#"{"id":1,"parts":[{}]}"#] {
+        assert_fails(codec.encode(incomplete), "required field M.id is missing");
+    }
+    assert_fails(
+        codec.encode(r#"{"id":1,"parts":[{"id":-1}]}"#),
+        "at .parts.id: expected an unsigned 64-bit integer, found -1",
+    );
+}

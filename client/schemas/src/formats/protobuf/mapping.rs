@@ -47,6 +47,15 @@ pub(super) fn before_encoding(json: &mut Json, message: MessageDescriptor) -> Re
                 ("scale".into(), Json::Number(decimal.scale.to_string())),
             ]);
         } else if has_64_bits(kind) {
+            let is_unsigned = matches!(kind, Kind::Uint64 | Kind::Fixed64)
+                || is_message(kind, &["google.protobuf.UInt64Value"]);
+            let (fits, sign) = match is_unsigned {
+                true => (text.parse::<u64>().is_ok(), "an unsigned"),
+                false => (text.parse::<i64>().is_ok(), "a signed"),
+            };
+            if !fits {
+                return Err(format!("expected {sign} 64-bit integer, found {text:.60}"));
+            }
             *json = Json::String(text.to_owned());
         }
         Ok(())
@@ -81,11 +90,16 @@ fn visit(json: &mut Json, kind: &Kind, change: Change) -> Result<(), String> {
         let Some(field) = field.or_else(|| message.get_field_by_name(name)) else {
             continue;
         };
+        let inside = |why: String| match why.strip_prefix("at .") {
+            Some(rest) => format!("at .{name}.{rest}"),
+            None => format!("at .{name}: {why}"),
+        };
         match (value, field.kind()) {
             (Json::Object(map), Kind::Message(entry)) if field.is_map() => {
                 let mut sorted = BTreeMap::new();
                 for (key, mut value) in map.drain(..) {
-                    visit(&mut value, &entry.map_entry_value_field().kind(), change)?;
+                    visit(&mut value, &entry.map_entry_value_field().kind(), change)
+                        .map_err(inside)?;
                     if sorted.insert(key, value).is_some() {
                         return Err(format!("a key of the map {name:?} appears twice"));
                     }
@@ -94,10 +108,10 @@ fn visit(json: &mut Json, kind: &Kind, change: Change) -> Result<(), String> {
             }
             (Json::Array(items), kind) if field.is_list() => {
                 for item in items {
-                    visit(item, &kind, change)?;
+                    visit(item, &kind, change).map_err(inside)?;
                 }
             }
-            (value, kind) => visit(value, &kind, change)?,
+            (value, kind) => visit(value, &kind, change).map_err(inside)?,
         }
     }
     Ok(())

@@ -7,7 +7,10 @@ mod limits;
 mod mapping;
 
 use prost::Message;
-use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, SerializeOptions};
+use prost_reflect::{
+    Cardinality, DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage,
+    SerializeOptions, Value,
+};
 
 use super::json::{self, Json};
 use crate::conversion::Framing;
@@ -77,11 +80,32 @@ impl Messages {
         mapping::before_encoding(&mut json, self.chosen.clone())?;
         let message = DynamicMessage::deserialize(self.chosen.clone(), json.into_value()?);
         let message = message.map_err(|error| error.to_string())?;
+        check_required(&message)?;
         if framing == Framing::Prefixed {
             indexes::write(&self.chosen, &self.implied, out);
         }
         message.encode(out).map_err(|error| error.to_string())
     }
+}
+
+/// The library encodes a proto2 message without its required fields, which other parsers refuse.
+fn check_required(message: &DynamicMessage) -> Result<(), String> {
+    for field in message.descriptor().fields() {
+        if field.cardinality() == Cardinality::Required && !message.has_field(&field) {
+            return Err(format!(
+                "the required field {} is missing",
+                field.full_name()
+            ));
+        }
+    }
+    let check = |value: &Value| value.as_message().map_or(Ok(()), check_required);
+    let fields = message.fields().map(|(_, value)| value);
+    let mut values = fields.chain(message.extensions().map(|(_, value)| value));
+    values.try_for_each(|value| match value {
+        Value::List(items) => items.iter().try_for_each(check),
+        Value::Map(entries) => entries.values().try_for_each(check),
+        value => check(value),
+    })
 }
 
 /// Finds a message of the file by its name, with or without the package.
