@@ -156,3 +156,31 @@ fn wrong_input_is_refused_with_its_field() {
         "at .parts.id: expected an unsigned 64-bit integer, found -1",
     );
 }
+
+#[test]
+fn googles_common_types_are_built_in() {
+    for (file, name, json) in [
+        ("calendar_period", "CalendarPeriod", r#""YEAR""#),
+        ("color", "Color", r#"{"alpha":0.5}"#),
+        ("datetime", "DateTime", r#"{"time_zone":{"id":"UTC"}}"#),
+        ("dayofweek", "DayOfWeek", r#""SUNDAY""#),
+        ("expr", "Expr", r#"{"location":"a"}"#),
+        ("fraction", "Fraction", r#"{"denominator":3}"#),
+        (
+            "interval",
+            "Interval",
+            r#"{"end_time":"2026-01-02T03:04:05Z"}"#,
+        ),
+        ("localized_text", "LocalizedText", r#"{"text":"a"}"#),
+        ("month", "Month", r#""DECEMBER""#),
+        ("phone_number", "PhoneNumber", r#"{"e164_number":"+1"}"#),
+        ("postal_address", "PostalAddress", r#"{"recipients":["a"]}"#),
+        ("quaternion", "Quaternion", r#"{"w":1}"#),
+    ] {
+        let codec = protobuf(&format!(
+            "import 'google/type/{file}.proto'; message M {{ google.type.{name} f = 1; }}"
+        ));
+        let encoded = codec.encode(&format!(r#"{{"f":{json}}}"#));
+        assert!(encoded.is_ok(), "{file}: {encoded:?}");
+    }
+}

@@ -45,9 +45,77 @@ fn google_type(file: &str) -> Option<String> {
                 "int32 nanos",
             ],
         ),
-        _ => return None,
+        "expr" => (
+            "Expr",
+            &[
+                "string expression",
+                "string title",
+                "string description",
+                "string location",
+            ],
+        ),
+        "fraction" => ("Fraction", &["int64 numerator", "int64 denominator"]),
+        "localized_text" => ("LocalizedText", &["string text", "string language_code"]),
+        "postal_address" => (
+            "PostalAddress",
+            &[
+                "int32 revision",
+                "string region_code",
+                "string language_code",
+                "string postal_code",
+                "string sorting_code",
+                "string administrative_area",
+                "string locality",
+                "string sublocality",
+                "repeated string address_lines",
+                "repeated string recipients",
+                "string organization",
+            ],
+        ),
+        "quaternion" => (
+            "Quaternion",
+            &["double x", "double y", "double z", "double w"],
+        ),
+        _ => return other_google_type(file),
     };
     Some(message(name, fields))
+}
+
+/// Enums, and messages with imports or a `oneof`.
+fn other_google_type(file: &str) -> Option<String> {
+    Some(match file {
+        "calendar_period" => enumeration("CalendarPeriod", "CALENDAR_PERIOD_UNSPECIFIED DAY WEEK FORTNIGHT MONTH QUARTER HALF YEAR"),
+        "dayofweek" => enumeration("DayOfWeek", "DAY_OF_WEEK_UNSPECIFIED MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY SUNDAY"),
+        "month" => enumeration("Month", "MONTH_UNSPECIFIED JANUARY FEBRUARY MARCH APRIL MAY JUNE JULY AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER"),
+        "color" => "import 'google/protobuf/wrappers.proto';
+            message Color { float red = 1; float green = 2; float blue = 3; google.protobuf.FloatValue alpha = 4; }"
+            .to_owned(),
+        "datetime" => "import 'google/protobuf/duration.proto';
+            message DateTime {
+              int32 year = 1; int32 month = 2; int32 day = 3;
+              int32 hours = 4; int32 minutes = 5; int32 seconds = 6; int32 nanos = 7;
+              oneof time_offset { google.protobuf.Duration utc_offset = 8; TimeZone time_zone = 9; }
+            }
+            message TimeZone { string id = 1; string version = 2; }"
+            .to_owned(),
+        "interval" => "import 'google/protobuf/timestamp.proto';
+            message Interval { google.protobuf.Timestamp start_time = 1; google.protobuf.Timestamp end_time = 2; }"
+            .to_owned(),
+        "phone_number" => "message PhoneNumber {
+              message ShortCode { string region_code = 1; string number = 2; }
+              oneof kind { string e164_number = 1; ShortCode short_code = 2; }
+              string extension = 3;
+            }"
+        .to_owned(),
+        _ => return None,
+    })
+}
+
+/// Numbers the values from 0.
+fn enumeration(name: &str, values: &str) -> String {
+    let numbered = values.split(' ').enumerate();
+    let values = numbered.map(|(number, value)| format!("{value} = {number};"));
+    format!("enum {name} {{ {} }}", String::from_iter(values))
 }
 
 /// The options with which Kafka Connect's converter annotates declarations.
