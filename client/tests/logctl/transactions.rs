@@ -245,6 +245,25 @@ fn a_transaction_that_nobody_ends_is_found_and_aborted() {
 }
 
 #[test]
+fn reading_until_a_past_time_ends_at_an_open_transaction() {
+    let broker = Broker::start();
+    broker.run(&["topic", "create", "pay", "-p", "1"]).code(0);
+    let old = r#"{"value":"old","timestamp":"2020-01-01T00:00:00Z"}"#;
+    broker
+        .run_with(&["produce", "pay", "--input-format", "json"], old)
+        .code(0);
+    wait_for(async {
+        let client = client(&broker).await;
+        let mut till = producer(&client, "till").await;
+        let transaction = till.begin().await.expect("a transaction");
+        send(&transaction, "pay", "7").await;
+        let read = broker.run(&["consume", "pay", "--committed", "--until", "-1h"]);
+        read.code(0).out("old\n");
+        read.says("pay/0 is read only up to an open transaction");
+    });
+}
+
+#[test]
 fn a_transaction_that_is_being_committed_is_not_aborted() {
     let broker = Stub::start(|request, _| match request {
         Request::DescribeTransactions(_) => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use logctl_common::failure::Failure;
-use logd_client_core::{Client, ConsumedRecord};
+use logd_client_core::{Client, ConsumedRecord, raw};
 use logd_client_tools::inspect::times;
 
 use super::last::{Counting, starts_of_last};
@@ -16,7 +16,7 @@ pub struct Until {
     pub at: Option<Begin>,
     /// At the end of now, at the latest.
     pub end: bool,
-    /// With `committed`, open transactions that began before an end are waited for.
+    /// With `committed`, open transactions that began before an end are waited for, unless it is a past time.
     pub counting: Counting,
 }
 
@@ -86,6 +86,25 @@ impl Ends {
         }
         ends.is_known = until.end || is_over || (until.at.is_some() && ends.time.is_none());
         Ok(ends)
+    }
+
+    /// Moves the ends back to the last stable offsets. Returns the partitions in which that omits records.
+    pub async fn stop_at_open_transactions(
+        &mut self,
+        client: &Client,
+    ) -> Result<Vec<Key>, Failure> {
+        let partitions = Vec::from_iter(self.at.keys().cloned());
+        let mut shortened = Vec::new();
+        for stable in raw::last_stable_offsets(&client.admin(), &partitions).await? {
+            let key = (stable.topic, stable.partition);
+            if let (Some(end), Some(offset)) = (self.at.get_mut(&key), stable.offset)
+                && offset < *end
+            {
+                *end = offset;
+                shortened.push(key);
+            }
+        }
+        Ok(shortened)
     }
 
     /// Whether it is time to find out where a time that lay ahead has come to lie.

@@ -11,6 +11,7 @@ use logd_client_core::Client;
 use super::added::PartitionWatcher;
 use super::ends::{Ends, Until};
 use super::look::Look;
+use super::offset::Begin;
 use super::source::{Key, Source};
 use super::time_range::TimeRange;
 
@@ -71,10 +72,21 @@ impl<'a> Reading<'a> {
         until: Until,
         partitions: &[Key],
     ) -> Result<Exit, Failure> {
+        let started = now();
         let mut ends = match until.end || until.at.is_some() {
-            true => Ends::find(self.client, partitions, until, now()).await?,
+            true => Ends::find(self.client, partitions, until, started).await?,
             false => Ends::default(),
         };
+        if until.counting.committed
+            && matches!(until.at, Some(Begin::Time(time)) if time <= started)
+        {
+            for (topic, partition) in ends.stop_at_open_transactions(self.client).await? {
+                self.out.warn(&format!(
+                    "{topic}/{partition} is read only up to an open transaction, so records may be missing\n  \
+                     hint: repeat this when it has ended; `logctl txn list` names it"
+                ));
+            }
+        }
         let mut partitions = partitions.to_vec();
         loop {
             let left = count.map_or(u64::MAX, |max| max.saturating_sub(self.records));
