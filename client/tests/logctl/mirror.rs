@@ -241,7 +241,7 @@ fn unread_records_before_the_links_start_are_a_loss_while_the_source_has_them() 
 #[test]
 fn a_loss_that_is_only_in_memory_survives_a_panic_of_the_mirroring_task() {
     let (folder, _source, _) = brokers();
-    let target = Broker::with(&[
+    let mut target = Broker::with(&[
         ("mirror.config_dir", folder.path().to_str().expect("UTF-8")),
         ("node.feature_level_max", "14"),
     ]);
@@ -249,7 +249,9 @@ fn a_loss_that_is_only_in_memory_survives_a_panic_of_the_mirroring_task() {
     wait_for_end(&target, 3);
     target.run_with(&["produce", "orders"], "x\n").code(1);
     Ended::showing("refused writes", || run(&target, "mirror status old"));
-    let tasks = target.node.as_ref().expect("it runs").supervisor().tasks();
+    // The fixture would fail the test for this panic.
+    let node = target.node.take().expect("it runs");
+    let tasks = node.supervisor().tasks();
     let task = tasks
         .iter()
         .find(|task| task.name == "mirroring")
@@ -262,4 +264,7 @@ fn a_loss_that_is_only_in_memory_survives_a_panic_of_the_mirroring_task() {
             .err
             .contains("refused")
     });
+    target
+        .runtime
+        .block_on(node.stop(std::time::Duration::from_secs(5)));
 }
