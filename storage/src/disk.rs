@@ -11,6 +11,7 @@ mod tests;
 
 use crate::engine::{Engine, Gone};
 use crate::error::{CheckpointError, OpenError, OpenLogError, WriteError};
+use crate::free_space::FreeSpaceCache;
 use crate::health::{DiskHealth, DiskWorker};
 use crate::identity::{self, DiskIdentity};
 use crate::log::Log;
@@ -45,9 +46,6 @@ pub struct Space {
     pub poisoned: Option<String>,
 }
 
-/// Free space is looked at this often: a call costs more than an append should.
-const SPACE_LOOK: Duration = Duration::from_millis(200);
-
 pub(crate) struct DiskInner {
     engine: Arc<Engine>,
     pub workers: Arc<Workers>,
@@ -60,7 +58,7 @@ pub(crate) struct DiskInner {
     checkpointing: Mutex<()>,
     checkpoint_began: Mutex<Option<Instant>>,
     checkpoint_error: Mutex<Option<String>>,
-    space: Mutex<Option<(Instant, u64, u64)>>,
+    space: FreeSpaceCache,
     /// Whether the last look found room for new data: a change is logged once.
     had_room: AtomicBool,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -146,6 +144,7 @@ impl Disk {
         workers.copier.lock().start_caching();
         let inner = DiskInner {
             engine: workers.engine.clone(),
+            space: FreeSpaceCache::new(sample_space(&workers.engine)),
             workers: Arc::new(workers),
             format: Mutex::new(format),
             logs: Mutex::new(logs),
@@ -153,7 +152,6 @@ impl Disk {
             checkpointing: Mutex::default(),
             checkpoint_began: Mutex::default(),
             checkpoint_error: Mutex::default(),
-            space: Mutex::default(),
             had_room: AtomicBool::new(true),
             threads: Mutex::default(),
             _lock: lock,
@@ -503,21 +501,11 @@ impl DiskInner {
     }
 
     fn free_space(&self) -> (u64, u64) {
-        let mut space = self.space.lock();
-        if let Some((at, free, total)) = *space
-            && self.engine.options.pump == Pump::Threads
-            && at.elapsed() < SPACE_LOOK
-        {
-            return (free, total);
+        let sample = || sample_space(&self.engine);
+        match self.engine.options.pump {
+            Pump::Threads => self.space.get(Instant::now(), sample),
+            Pump::Manual => sample(),
         }
-        // A file system that does not report its free space does not count as full.
-        let (free, total) = self
-            .engine
-            .fs
-            .free_space(&self.engine.root)
-            .unwrap_or((u64::MAX, u64::MAX));
-        *space = Some((Instant::now(), free, total));
-        (free, total)
     }
 
     /// How much more free space the disk needs for its reserve, and at least for another WAL file.
@@ -553,6 +541,12 @@ impl DiskInner {
         let logs: Vec<Arc<LogInner>> = self.logs.lock().values().cloned().collect();
         logs.iter().any(|l| l.state.lock().unsaved)
     }
+}
+
+/// A file system that does not report its free space does not count as full.
+fn sample_space(engine: &Engine) -> (u64, u64) {
+    let sample = engine.fs.free_space(&engine.root);
+    sample.unwrap_or((u64::MAX, u64::MAX))
 }
 
 /// A number that no other directory has: a hash of time, process, path and random keys.

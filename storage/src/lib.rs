@@ -37,6 +37,7 @@ mod disk;
 mod disk_speed;
 mod engine;
 mod error;
+mod free_space;
 mod health;
 mod identity;
 pub mod inspect;
