@@ -10,7 +10,6 @@ import json
 import pathlib
 import random
 import shutil
-import subprocess
 import time
 import traceback
 
@@ -22,6 +21,7 @@ import checker
 import faults
 import history
 import replicas
+from harness.logctl import Logctl, checked
 from harness.report import until
 from network import Loopback, Namespaces
 from processes import FaultCluster, Node
@@ -83,12 +83,8 @@ class Day:
     def logctl(self, *arguments, refused=False, asked=None):
         """What it says as JSON, asked of `asked` or of a broker that runs; `refused`: none if it does not do it."""
         asked = asked or next(broker for broker in self.cluster.witnesses + self.brokers if broker.alive())
-        line = [self.options.logctl, *arguments, "--rpc", asked.address("rpc"), "-o", "json"]
-        done = subprocess.run(line, capture_output=True, text=True, timeout=60)
-        if refused and done.returncode:
-            return None
-        assert done.returncode == 0, f"{' '.join(arguments)} ended with {done.returncode}: {done.stdout[-600:]}{done.stderr[-300:]}"
-        return json.loads(done.stdout)
+        done = Logctl(self.options.logctl, timeout=60).run(*arguments, "--rpc", asked.address("rpc"), "-o", "json")
+        return None if refused and done.returncode else json.loads(checked(done))
 
     def topic_id(self, name=TOPIC):
         """The topic's id as it is in the names of folders."""
@@ -187,7 +183,7 @@ class Day:
             if len(logs := list(replicas.logs(witness.data))) != 1:
                 self.anomalies.append(("replica-on-witness", f"{witness.name} has the logs {logs}"))
         for broker in self.nodes:
-            done = subprocess.run([self.options.logctl, "debug", "verify", str(broker.data)], capture_output=True, text=True)
+            done = Logctl(self.options.logctl).run("debug", "verify", broker.data)
             (broker.home / "verify").write_text(done.stdout + done.stderr)
             if done.returncode != 0:
                 self.anomalies.append(("damaged-files", f"{broker.name}: logctl debug verify ended with {done.returncode}: {done.stdout[-600:]}{done.stderr[-300:]}"))

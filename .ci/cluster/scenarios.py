@@ -9,9 +9,7 @@ Not here: how a run goes (see `day`), how a fault is made (see `faults`).
 """
 
 import argparse
-import json
 import pathlib
-import subprocess
 import sys
 import tempfile
 
@@ -26,6 +24,7 @@ import tellers  # noqa: E402, F401: and these
 import two_replicas  # noqa: E402, F401: and these
 from catalogue import CATALOGUE, also_with_two_replicas, scenario, with_bank  # noqa: E402
 from day import Day  # noqa: E402
+from harness.logctl import Logctl  # noqa: E402
 from harness.namespaces import enter_private_mounts, enter_private_network  # noqa: E402
 from harness.report import DEADLINE, until  # noqa: E402
 from network import both_ways  # noqa: E402
@@ -222,10 +221,8 @@ def operators_are_told(day):
     """Whichever broker is asked names the one whose disk is full."""
     told = set()
     for asked in day.brokers:
-        line = [day.options.logctl, "cluster", "health", "--rpc", asked.address("rpc"), "-o", "json"]
-        done = subprocess.run(line, capture_output=True, text=True)
-        assert done.returncode == 6, f"`logctl cluster health` ended with {done.returncode}: {done.stdout[-600:]}{done.stderr[-300:]}"
-        told.add(tuple(json.loads(done.stdout)["slow_disks"]))
+        health = Logctl(day.options.logctl).query("cluster", "health", "--rpc", asked.address("rpc"), status=6)
+        told.add(tuple(health["slow_disks"]))
     assert [len(answer) for answer in told] == [1], f"brokers with slow or full disks: {told}"
 
 

@@ -5,7 +5,6 @@ Imported by `scenarios`.
 
 import functools
 import json
-import subprocess
 from collections.abc import Callable
 from typing import Any
 
@@ -14,6 +13,7 @@ import moves
 import recovery
 from catalogue import scenario
 from day import Day
+from harness.logctl import Logctl
 from harness.report import DEADLINE, until
 from network import both_ways
 from processes import Node
@@ -74,8 +74,7 @@ def assert_offline(day: Day, asked: Node) -> None:
     day.wait(OFFLINE_SECONDS)
     assert day.workload.highest == before, f"records were acknowledged: offsets went from {before} to {day.workload.highest}"
     day.note("all partitions are offline")
-    line = [day.options.logctl, "topic", "describe", TOPIC, "--brokers", asked.address("kafka"), "-o", "json"]
-    described = subprocess.run(line, capture_output=True, text=True, timeout=DEADLINE)
+    described = Logctl(day.options.logctl, timeout=DEADLINE).run("topic", "describe", TOPIC, "--brokers", asked.address("kafka"), "-o", "json")
     [topic] = json.loads(described.stdout)
     reasons = {replica["partition"]: replica["offline_reason"] for replica in topic["failovers"] if replica["offline_reason"]}
     assert len(reasons) == day.workload.partitions, f"not every offline partition has a reason: {topic['failovers']} {described.stderr}"

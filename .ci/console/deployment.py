@@ -18,6 +18,7 @@ from cluster.network import Loopback
 from cluster.processes import FaultCluster
 from harness import driver
 from harness.closed import Authority, Closed
+from harness.logctl import Logctl, checked
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
@@ -99,15 +100,11 @@ class Deployment(FaultCluster):
 
     def shell(self, command: str) -> str:
         """The output of a command line as a page shows it."""
-        return self.run(["bash", "-c", command])
-
-    def run(self, words: list[str], given: str = "") -> str:
-        done = subprocess.run(words, input=given, env=self.logctl_environment, capture_output=True, text=True, timeout=3 * DEADLINE, check=False)
-        assert done.returncode == 0, f"status {done.returncode} from {words[:12]}: {done.stderr[-600:]}"
-        return done.stdout
+        return checked(subprocess.run(["bash", "-c", command], input="", env=self.logctl_environment, capture_output=True, text=True,
+                                      timeout=3 * DEADLINE, check=False))
 
     def logctl(self, *arguments: object, given: str = "") -> str:
-        return self.run(["logctl", "--timeout", f"{DEADLINE}s", *map(str, arguments)], given)
+        return Logctl("logctl", "--timeout", f"{DEADLINE}s", timeout=3 * DEADLINE, environment=self.logctl_environment).output(*arguments, given=given)
 
     def json(self, *arguments: object) -> Any:
         return json.loads(self.logctl("-o", "json", *arguments))

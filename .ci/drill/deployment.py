@@ -2,14 +2,14 @@
 
 import json
 import pathlib
-import subprocess
 import time
 from dataclasses import dataclass
 from typing import Any
 
 from drill.relay import ROUND_TRIP_MS, Relay
 from drill.volume import Volume
-from harness.broker import Logd, get
+from harness.broker import Logd
+from harness.logctl import Logctl, Result, checked
 from harness.ports import HOST, free_port
 from harness.process import clean_environment
 from harness.report import DEADLINE, until
@@ -59,8 +59,7 @@ class Node:
 
     def inbound_bytes(self) -> int:
         """What other brokers and producers have sent to it since it started."""
-        status, _, text = get(f"http://{self.broker.admin}/metrics", DEADLINE)
-        assert status == 200, f"{self.broker.name} serves no metrics: {text}"
+        text = self.broker.metrics(DEADLINE)
         produced = (line for line in text.splitlines() if line.startswith("logd_topic_bytes_total{") and 'direction="in"' in line)
         return self.relay.received_bytes() + sum(int(float(line.split()[-1])) for line in produced)
 
@@ -113,15 +112,13 @@ class Deployment:
 
         until(DEADLINE, "all brokers are registered", are_registered, pause=0.2)
 
-    def run_logctl(self, line: str) -> subprocess.CompletedProcess[str]:
+    def run_logctl(self, line: str) -> Result:
         first = next(node.broker for node in self.nodes if node.broker.alive())
         environment = clean_environment({"LOGCTL_BROKERS": self.bootstrap, "LOGCTL_RPC": f"{HOST}:{first.rpc}"})
-        return subprocess.run([self.setup.logd.with_name("logctl"), *line.split()], env=environment, stdin=subprocess.DEVNULL,
-                              capture_output=True, text=True, timeout=self.setup.deadline + DEADLINE, check=False)
+        return Logctl(self.setup.logd.with_name("logctl"), timeout=self.setup.deadline + DEADLINE, environment=environment).run(*line.split())
 
     def logctl(self, line: str) -> None:
-        done = self.run_logctl(f"{line} --timeout {self.setup.deadline}s")
-        assert done.returncode == 0, f"`logctl {line}` exited with {done.returncode}: {(done.stdout + done.stderr)[-500:].strip()}"
+        checked(self.run_logctl(f"{line} --timeout {self.setup.deadline}s"))
 
     def query(self, line: str) -> Any:
         return json.loads(until(DEADLINE, f"`logctl {line}` responds", lambda: self.run_logctl(f"{line} -o json").stdout, pause=0.5))

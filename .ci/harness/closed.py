@@ -7,13 +7,10 @@ made here. Not here: what they do.
 import hashlib
 import hmac
 import pathlib
-import re
 import secrets
 import shutil
 import ssl
-import subprocess
 import tempfile
-import urllib.request
 
 from confluent_kafka import ConsumerGroupTopicPartitions
 from confluent_kafka.admin import (AclBinding, AclBindingFilter, AclOperation, AclPermissionType, AdminClient, NewTopic, ResourcePatternType, ResourceType,
@@ -21,6 +18,7 @@ from confluent_kafka.admin import (AclBinding, AclBindingFilter, AclOperation, A
 
 from harness import broker as brokers
 from harness.agents import librdkafka
+from harness.logctl import Logctl
 from harness.ports import HOST
 
 MECHANISMS = {"SCRAM-SHA-256": (ScramMechanism.SCRAM_SHA_256, "sha256"), "SCRAM-SHA-512": (ScramMechanism.SCRAM_SHA_512, "sha512")}
@@ -43,7 +41,7 @@ class Authority:
         self.run("init")
 
     def run(self, command: str, *arguments: str) -> None:
-        subprocess.run([self.logctl, "--quiet", "ca", command, self.folder, *arguments], check=True, timeout=30)
+        Logctl(self.logctl, "--quiet", timeout=30).output("ca", command, self.folder, *arguments)
 
     def user(self, name: str) -> dict[str, str]:
         """How somebody connects who is known by a certificate."""
@@ -132,15 +130,3 @@ class Closed:
     def stop(self) -> None:
         self.admin = None  # it would look for brokers, and say that there are none
         self.broker.stop()
-
-
-def metrics(broker: brokers.Logd) -> str:
-    """The page of a broker that said in its log where it is."""
-    admin = re.findall(r"http://(\S+) \(/livez", broker.log_text())[-1]
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{admin}/metrics", timeout=30) as answer:
-        return answer.read().decode()
-
-
-def metric(broker: brokers.Logd, series: str) -> float:
-    """What one series says; 0 if it is not there yet."""
-    return next((float(row.rsplit(" ", 1)[1]) for row in metrics(broker).splitlines() if row.startswith(series)), 0.0)

@@ -2,10 +2,10 @@
 
 import dataclasses
 import pathlib
-import subprocess
 from typing import Any
 
 from harness.broker import Cluster
+from harness.logctl import Logctl
 from harness.ports import HOST
 from harness.report import DEADLINE, until
 from harness.wire import Connection
@@ -35,9 +35,7 @@ class TwoBrokers:
         self.wait_healthy()
 
     def wait_healthy(self) -> None:
-        line = [str(self.logctl), "cluster", "health", "--wait", "healthy", "--timeout", f"{DEADLINE}s", "--rpc", f"{HOST}:{self.nodes[2].rpc}"]
-        done = subprocess.run(line, capture_output=True, text=True)
-        assert done.returncode == 0, f"the cluster is not healthy: {done.stdout[-600:]}{done.stderr[-300:]}"
+        Logctl(self.logctl).output("cluster", "health", "--wait", "healthy", "--timeout", f"{DEADLINE}s", "--rpc", f"{HOST}:{self.nodes[2].rpc}")
 
     def leader_port(self, topic: str, partition: int) -> int | None:
         """As the witness knows it."""

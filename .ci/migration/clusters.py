@@ -5,7 +5,6 @@ import contextlib
 import json
 import os
 import pathlib
-import subprocess
 import tempfile
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
@@ -17,6 +16,7 @@ from compat import kit
 from harness import broker as brokers
 from harness import driver, groups
 from harness.java import JAVA
+from harness.logctl import Logctl, Result, checked
 from harness.process import clean_environment
 from harness.report import DEADLINE, until
 from harness.wire import Connection
@@ -214,16 +214,14 @@ class Target(ClusterClient):
     def wait_healthy(self) -> None:
         self.logctl("cluster", "health", "--wait", "healthy")
 
-    def try_logctl(self, *arguments: object, bootstrap: str | None = None) -> subprocess.CompletedProcess[str]:
-        command = [self.options.logctl, "--timeout", f"{DEADLINE}s", "--brokers", bootstrap or self.bootstrap, *map(str, arguments)]
-        done = subprocess.run(command, capture_output=True, text=True, env=clean_environment(), timeout=3 * DEADLINE, check=False)
+    def try_logctl(self, *arguments: object, bootstrap: str | None = None) -> Result:
+        flags = ["--timeout", f"{DEADLINE}s", "--brokers", bootstrap or self.bootstrap]
+        done = Logctl(self.options.logctl, *flags, timeout=3 * DEADLINE, environment=clean_environment()).run(*arguments)
         self.printed.append(done.stdout + done.stderr)
         return done
 
     def logctl(self, *arguments: object, bootstrap: str | None = None) -> str:
-        done = self.try_logctl(*arguments, bootstrap=bootstrap)
-        assert done.returncode == 0, f"logctl {arguments} ended with {done.returncode}: {done.stderr}{done.stdout}"
-        return done.stdout
+        return checked(self.try_logctl(*arguments, bootstrap=bootstrap))
 
     def query(self, *arguments: object, bootstrap: str | None = None) -> Any:
         return json.loads(self.logctl(*arguments, "-o", "json", bootstrap=bootstrap))

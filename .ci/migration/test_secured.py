@@ -12,7 +12,7 @@ from confluent_kafka.admin import (AclBinding, AclBindingFilter, AclOperation, A
                                    ScramMechanism, UserScramCredentialUpsertion)
 
 from harness import driver
-from harness.closed import Authority, metrics
+from harness.closed import Authority
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from migration import logs
@@ -166,7 +166,7 @@ class Scenario:
                 assert password.encode() not in data and base64.b64encode(password.encode()) not in data, f"the {name} password is in {where}"
 
         check("logctl's output", "".join(self.target.printed).encode())
-        check("the metrics", "".join(map(metrics, self.target.brokers)).encode())
+        check("the metrics", "".join(broker.metrics() for broker in self.target.brokers).encode())
         self.target.logd.kill()
         for broker in self.target.brokers:
             for path in broker.home.rglob("*"):

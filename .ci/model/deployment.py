@@ -12,6 +12,7 @@ from typing import Any, Self, TypeVar
 from confluent_kafka import KafkaException
 
 from harness.broker import Cluster, Logd
+from harness.logctl import Logctl, Result
 from harness.process import clean_environment
 from model.history import Setup
 from model.state import Pending, Violation
@@ -151,13 +152,13 @@ class Deployment(Cluster):
                 raise Pending(rule, f"after {self.deadline} s")
         self.eventually(check)
 
-    def try_logctl(self, *arguments: object, timeout: int | None = None) -> subprocess.CompletedProcess[str]:
-        words = list(map(str, arguments))
-        command = [str(self.environment.current.logd.with_name("logctl")), "--brokers", self.bootstrap, "--timeout", f"{timeout or self.deadline}s", *words]
+    def try_logctl(self, *arguments: object, timeout: int | None = None) -> Result:
+        logctl = Logctl(self.environment.current.logd.with_name("logctl"), "--brokers", self.bootstrap, "--timeout", f"{timeout or self.deadline}s",
+                        timeout=3 * self.deadline, environment=clean_environment())
         began = time.strftime("%T", time.gmtime())
-        done = subprocess.run(command, input="", capture_output=True, text=True, env=clean_environment(), timeout=3 * self.deadline)
+        done = logctl.run(*arguments, given="")
         with open(self.home / "logctl.log", "a") as log:
-            print(began, time.strftime("to %T", time.gmtime()), "$ logctl", *words, f"\n{done.stdout}{done.stderr}exit code {done.returncode}", file=log)
+            print(began, time.strftime("to %T", time.gmtime()), "$ logctl", *arguments, f"\n{done.stdout}{done.stderr}exit code {done.returncode}", file=log)
         return done
 
     def logctl(self, *arguments: object) -> str:

@@ -16,9 +16,10 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, To
 
 from harness import driver
 from harness.background import Background
+from harness.logctl import Logctl
 from harness.ports import HOST, free_base_port
 from harness.report import DEADLINE, Report, until
-from s3 import servers
+from s3 import servers  # noqa: F401 - importing it isolates the example from AWS accounts and metadata services
 
 EXAMPLE = driver.ROOT / "docs/examples/flink/run"
 EXAMPLE_INPUT = "to be or not to be"
@@ -109,14 +110,14 @@ class Example:
         self.script.wait(DEADLINE)
 
     def logctl(self, *arguments: object) -> str:
-        return servers.run(self.options.logctl, "--brokers", self.bootstrap, *arguments)
+        return Logctl(self.options.logctl, "--brokers", self.bootstrap, timeout=3 * DEADLINE).output(*arguments)
 
     def dev(self, *arguments: object) -> str:
         return self.logctl("dev", *arguments, "--dir", self.home / "logd")
 
     def wait_healthy(self) -> None:
-        health = [self.options.logctl, "--brokers", self.bootstrap, "cluster", "health"]
-        until(DEADLINE, "the cluster is healthy", lambda: subprocess.run(health, capture_output=True, check=False).returncode == 0, pause=0.5)
+        logctl = Logctl(self.options.logctl, "--brokers", self.bootstrap)
+        until(DEADLINE, "the cluster is healthy", lambda: logctl.run("cluster", "health").returncode == 0, pause=0.5)
 
     def pid(self, name: str) -> int:
         return int((self.home / f"{name}.pid").read_text())
@@ -200,7 +201,7 @@ def main() -> None:
     if not report.failed():
         with report.test("the example stops all its processes"):
             assert not any(pathlib.Path(f"/proc/{example.pid(name)}/fd/1").exists() for name in [*JOB_MANAGERS, "taskmanager"])
-            status = subprocess.run([options.logctl, "dev", "status", "--dir", example.home / "logd", "-o", "json"], capture_output=True, check=False)
+            status = Logctl(options.logctl).run("dev", "status", "--dir", example.home / "logd", "-o", "json")
             assert [node["pid"] for node in json.loads(status.stdout)["nodes"]] == [None] * 3, status.stdout
     report.finish()
 

@@ -23,6 +23,7 @@ from botocore.exceptions import ConnectionError as ConnectError
 from harness import broker as brokers
 from harness.closed import Authority, Closed
 from harness.driver import CI
+from harness.logctl import Logctl
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 
@@ -149,7 +150,7 @@ class Store(brokers.Cluster):
         self.kill()
 
     def logctl(self, *arguments: object) -> str:
-        return run(*self.logctl_command, "--brokers", self.bootstrap, "--timeout", f"{DEADLINE}s", *arguments)
+        return Logctl(*self.logctl_command, "--brokers", self.bootstrap, "--timeout", f"{DEADLINE}s", timeout=3 * DEADLINE).output(*arguments)
 
     def create_key(self, user: str) -> list[Endpoint]:
         """A new access key, for each broker's port."""

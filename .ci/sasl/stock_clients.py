@@ -10,7 +10,6 @@ import os
 import pathlib
 import re
 import secrets
-import subprocess
 import urllib.request
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +18,7 @@ from contextlib import ExitStack, closing
 from harness import broker as brokers
 from harness.agents import Agent, Tools, b64, refused
 from harness.closed import Authority
+from harness.logctl import Logctl, Result, checked
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from sasl.provider import AUDIENCE, Provider, TokenProfile
@@ -107,17 +107,16 @@ class Deployment:
         """)
         broker.command = lambda: [broker.binary, "--config", str(config)]  # type: ignore[method-assign]
 
-    def logctl(self, *words: str, records: str = "") -> subprocess.CompletedProcess[str]:
-        command = [str(self.logctl_path), "--brokers", self.cluster.bootstrap, "--tls", self.ca, *words]
+    def logctl(self, *words: str, records: str = "") -> Result:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("LOGCTL_")}
-        return subprocess.run(command, input=records, env=environment, capture_output=True, text=True, timeout=DEADLINE)
+        logctl = Logctl(self.logctl_path, "--brokers", self.cluster.bootstrap, "--tls", self.ca, timeout=DEADLINE, environment=environment)
+        return logctl.run(*words, given=records)
 
-    def as_admin(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def as_admin(self, *words: str) -> Result:
         return self.logctl("--user", "admin", "--password-file", self.password_file, *words)
 
     def admin(self, *words: str) -> None:
-        done = self.as_admin(*words)
-        assert done.returncode == 0, done.stderr
+        checked(self.as_admin(*words))
 
     def agent(self, name: str, mechanism: str, **overrides: str) -> closing[Agent]:
         """SCRAM goes to the listener without TLS."""

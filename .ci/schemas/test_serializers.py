@@ -30,6 +30,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from harness.broker import Logd
 from harness.closed import Authority
+from harness.logctl import Logctl, Result, checked
 from harness.process import clean_environment
 from harness.report import DEADLINE, until
 from schemas.registry import Registry
@@ -50,10 +51,10 @@ class Setup:
     client: SchemaRegistryClient
     flags: dict[str, object]
 
-    def logctl(self, *arguments: object, given: str = "", status: int = 0) -> subprocess.CompletedProcess[str]:
-        words = [self.options.logctl, "-b", self.broker.bootstrap, "--timeout", f"{DEADLINE}s", *map(str, arguments)]
-        done = subprocess.run(words, input=given, env=clean_environment(), capture_output=True, text=True, timeout=3 * DEADLINE, check=False)
-        assert done.returncode == status, done.stderr
+    def logctl(self, *arguments: object, given: str = "", status: int = 0) -> Result:
+        logctl = Logctl(self.options.logctl, "-b", self.broker.bootstrap, "--timeout", f"{DEADLINE}s", timeout=3 * DEADLINE, environment=clean_environment())
+        done = logctl.run(*arguments, given=given)
+        checked(done, status)
         return done
 
     def registry_flags(self, **changed: object) -> list[str]:

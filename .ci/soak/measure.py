@@ -6,7 +6,6 @@ import os
 import time
 from pathlib import Path
 
-from harness.broker import get
 from harness.report import DEADLINE, until
 from soak.growth import Tolerance
 from soak.limits import OPEN_FILES, LimitedBroker
@@ -33,9 +32,7 @@ CEILINGS = {"WAL KiB": WAL_BUDGET_KIB, "metadata log KiB": 256 << 10, "mapped fi
 
 
 def scrape(broker: LimitedBroker) -> dict[str, float]:
-    status, _, text = get(f"http://{broker.admin}/metrics", DEADLINE)
-    assert status == 200, f"{broker.name} serves no metrics: {text}"
-    lines = (line.rpartition(" ") for line in text.splitlines() if line and not line.startswith("#"))
+    lines = (line.rpartition(" ") for line in broker.metrics(DEADLINE).splitlines() if line and not line.startswith("#"))
     return {series: float(value) for series, _, value in lines}
 
 

@@ -13,7 +13,6 @@ import pathlib
 import random
 import signal
 import string
-import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -23,6 +22,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.broker import Cluster
 from harness.coordinator_load import CALL_TIMEOUT, CLIENT_DEFAULTS, CoordinatorLoad, OffsetLoad, TransactionLoad, with_retries
+from harness.logctl import Logctl, Result, checked
 from harness.report import DEADLINE, Report, until
 
 BROKERS, REPLICAS, COORDINATOR_PARTITIONS = 5, 3, 5
@@ -80,15 +80,13 @@ class FailoverScenario:
         self.admin = AdminClient(CLIENT_DEFAULTS | self.config)
         self.totals = collections.Counter[str]()
 
-    def run_logctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+    def run_logctl(self, *arguments: str) -> Result:
         rpc = ",".join(f"127.0.0.1:{broker.rpc}" for broker in self.cluster.brokers)
-        command = [str(self.logctl), *arguments, "--brokers", self.cluster.bootstrap, "--rpc", rpc, "--timeout", f"{DEADLINE}s"]
-        return subprocess.run(command, capture_output=True, text=True, timeout=2 * DEADLINE, check=False)
+        return Logctl(self.logctl, timeout=2 * DEADLINE).run(*arguments, "--brokers", self.cluster.bootstrap, "--rpc", rpc, "--timeout", f"{DEADLINE}s")
 
     def wait_healthy(self) -> None:
         until(DEADLINE, "all brokers are listed", lambda: len(with_retries(self.admin.list_topics, None, CALL_TIMEOUT).brokers) == BROKERS)
-        health = self.run_logctl("cluster", "health", "--wait", "healthy")
-        assert health.returncode == 0, f"the cluster is not healthy: {health.stdout}{health.stderr}"
+        checked(self.run_logctl("cluster", "health", "--wait", "healthy"))
 
     def transfer(self, topic: str, partition: int, rng: random.Random) -> None:
         """Moves the partition's leadership to another replica."""

@@ -16,6 +16,7 @@ from typing import Any
 
 from harness.broker import Cluster, Logd
 from harness.closed import Authority
+from harness.logctl import Logctl
 from harness.ports import HOST
 from harness.prometheus import ALERTS, ROOT, Prometheus, dashboards, panels_of, with_values
 from harness.report import Report, until
@@ -84,8 +85,8 @@ class Scenario:
         self.on_any_broker(f"{group} commits its offsets", request)
 
     def run_logctl(self, *arguments: str) -> str:
-        command = [str(self.logctl), "--brokers", self.brokers[0].bootstrap, "--timeout", f"{TIMEOUT}s", *arguments]
-        return subprocess.check_output([*command, "-o", "json"], text=True, timeout=2 * TIMEOUT)
+        logctl = Logctl(self.logctl, "--brokers", self.brokers[0].bootstrap, "--timeout", f"{TIMEOUT}s", timeout=2 * TIMEOUT)
+        return logctl.output(*arguments, "-o", "json")
 
     def metadata(self) -> dict[str, Any]:
         with Connection(self.brokers[0].port, timeout=TIMEOUT) as connection:
@@ -156,11 +157,11 @@ class Scenario:
         registered = until(TIMEOUT, "all brokers join", lambda: len(b := self.metadata()["brokers"]) == BROKERS and b)
         by_id = {node: b for node, _, port, _ in registered for b in self.brokers if b.port == port}
         # The cluster is healthy only once all five brokers vote in the metadata quorum.
-        health = [str(self.logctl), "cluster", "health", "--brokers", self.brokers[0].bootstrap]
+        health = ["cluster", "health", "--brokers", self.brokers[0].bootstrap]
         health += ["--rpc", f"{HOST}:{self.brokers[0].rpc}", "--tls", str(self.home / "pki/localhost")]
 
         def is_healthy() -> bool:
-            return subprocess.run(health, capture_output=True, check=False, timeout=TIMEOUT).returncode == 0
+            return Logctl(self.logctl, timeout=TIMEOUT).run(*health).returncode == 0
 
         until(TIMEOUT, "the cluster is healthy", is_healthy, pause=0.5)
         for topic, factor in REPLICATION_FACTORS.items():

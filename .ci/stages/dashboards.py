@@ -16,6 +16,7 @@ from confluent_kafka import Producer, ShareConsumer
 from harness import broker as brokers, promql
 from harness.background import Background
 from harness.closed import Authority
+from harness.logctl import Logctl
 from harness.ports import HOST, free_port
 from harness.prometheus import ALERTS, GRAFANA, ROOT, Prometheus, dashboards, get, panels_of, with_values
 from harness.report import DEADLINE, Report, until
@@ -216,8 +217,7 @@ def create_link(source: brokers.Logd, target: brokers.Logd) -> None:
     with Connection(source.port) as c:
         assert c.create_topic("mirrored") == 0
         c.produce("mirrored", batch([b"value"]))
-    logctl = pathlib.Path(target.binary).with_name("logctl")
-    subprocess.run([logctl, "-b", target.bootstrap, "mirror", "create", "old"], check=True, timeout=DEADLINE)
+    Logctl(pathlib.Path(target.binary).with_name("logctl"), "-b", target.bootstrap, timeout=DEADLINE).output("mirror", "create", "old")
 
 
 def settled_names(admin, within=20):

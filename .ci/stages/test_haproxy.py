@@ -1,11 +1,11 @@
 """kcat behind HAProxy with both versions of the PROXY protocol: health checks pass, and the broker sees the client's address."""
 
-import json
 import subprocess
 from pathlib import Path
 
 from harness import broker as brokers
 from harness.driver import CI
+from harness.logctl import Logctl
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 
@@ -46,8 +46,8 @@ def check_client(options, broker, proxy):
     with output.open("w") as file, subprocess.Popen(consume, stdout=file) as consumer:
         try:
             until(DEADLINE, "the records arrive", lambda: output.read_text() == "one\ntwo\n")
-            logctl = Path(options.logd).with_name("logctl")
-            [group] = json.loads(run(logctl, "group", "describe", "readers", "-o", "json", "--brokers", proxy))
+            logctl = Logctl(Path(options.logd).with_name("logctl"), timeout=DEADLINE)
+            [group] = logctl.query("group", "describe", "readers", "--brokers", proxy)
         finally:
             consumer.kill()
     assert [member["host"].lstrip("/") for member in group["members"]] == [HOST], group

@@ -3,7 +3,6 @@
 import argparse
 import json
 import pathlib
-import subprocess
 import tempfile
 from collections.abc import Callable, Mapping
 from typing import Any, Self
@@ -12,9 +11,10 @@ from harness import broker as brokers
 from harness import driver
 from harness.agents import librdkafka
 from harness.closed import Authority, Closed
+from harness.logctl import Logctl, Result, checked
 from harness.report import DEADLINE, until
 from harness.wire import Connection
-from s3.servers import Endpoint, run
+from s3.servers import Endpoint
 from tiered.bucket import BUCKET, SERVERS
 
 Json = dict[str, Any]
@@ -98,10 +98,10 @@ class Deployment(brokers.Cluster):
         return {"bootstrap.servers": self.bootstrap, "log_level": 2, "reconnect.backoff.max.ms": 500, **librdkafka(self.security)}
 
     def logctl(self, *arguments: object) -> str:
-        return run(*self.logctl_command, *arguments)
+        return checked(self.try_logctl(*arguments))
 
-    def try_logctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([*self.logctl_command, *arguments], capture_output=True, text=True, timeout=3 * DEADLINE, check=False)
+    def try_logctl(self, *arguments: object) -> Result:
+        return Logctl(*self.logctl_command, timeout=3 * DEADLINE).run(*arguments)
 
     def query(self, *arguments: object) -> Any:
         return json.loads(self.logctl(*arguments, "-o", "json"))

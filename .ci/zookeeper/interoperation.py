@@ -5,7 +5,6 @@ import base64
 import contextlib
 import hashlib
 import itertools
-import json
 import random
 import re
 import select
@@ -14,6 +13,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from harness import driver
+from harness.logctl import Logctl
 from harness.report import DEADLINE, Report, until
 from zookeeper import servers
 from zookeeper.protocol import OPEN_ACL, Session
@@ -121,9 +121,8 @@ def check_copy(options: argparse.Namespace, logd: servers.Ensemble) -> None:
     digest_file.chmod(0o600)
 
     def copy() -> dict[str, int]:
-        command = [options.logctl, "--output", "json", "--timeout", "60s", "tree", "--zookeeper", logd.connect_string, "--digest-file", digest_file,
-                   "copy", "--yes", zookeeper.bootstrap]
-        return dict(json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=DEADLINE).stdout))
+        logctl = Logctl(options.logctl, "--timeout", "60s", timeout=DEADLINE)
+        return dict(logctl.query("tree", "--zookeeper", logd.connect_string, "--digest-file", digest_file, "copy", "--yes", zookeeper.bootstrap))
 
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(zookeeper.stop)

@@ -5,7 +5,6 @@ import contextlib
 import json
 import pathlib
 import ssl
-import subprocess
 from collections.abc import Iterator
 from typing import Any
 
@@ -16,6 +15,7 @@ from harness import broker as brokers
 from harness import driver
 from harness.background import Background
 from harness.closed import Authority, Closed
+from harness.logctl import Logctl
 from harness.ports import HOST
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection, batch
@@ -88,8 +88,8 @@ class Scenario:
         logd_settings, kafka_settings, tls = secure(options) if options.secured else ({}, {}, None)
         self.logd = cleanup.enter_context(servers.Ensemble(options.logd, options.scratch, logd_settings, tls))
         if options.secured:
-            subprocess.run([options.logctl, "--brokers", self.logd.bootstrap, "--tls", options.scratch / "ca" / "admin",
-                            "acl", "allow", "User:CN=kafka", "--tree", CHROOT, "--operation", "all"], check=True)
+            logctl = Logctl(options.logctl, "--brokers", self.logd.bootstrap, "--tls", options.scratch / "ca" / "admin")
+            logctl.output("acl", "allow", "User:CN=kafka", "--tree", CHROOT, "--operation", "all")
         kafka_settings["zookeeper.connect"] = self.logd.connect_string + CHROOT
         self.kafka = {broker_id: KafkaBroker(options.scratch, broker_id, kafka_settings) for broker_id in BROKER_IDS}
         for broker in self.kafka.values():

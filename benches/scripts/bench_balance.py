@@ -5,12 +5,10 @@ The figures come from each broker's own log size and its growth, not from the pl
 """
 
 import argparse
-import json
 import pathlib
 import random
 import re
 import statistics
-import subprocess
 import tempfile
 import threading
 import time
@@ -22,6 +20,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.broker import Cluster, Logd
+from harness.logctl import Logctl
 from harness.ports import HOST
 from harness.prometheus import get
 
@@ -127,8 +126,7 @@ def create_topics(bootstrap: str, brokers: list[Logd]) -> dict[int, Logd]:
 
 def benchmark(options: argparse.Namespace, brokers: list[Logd], rpc: int) -> None:
     def logctl(*arguments: str) -> Any:
-        command = [str(pathlib.Path(options.logd).with_name("logctl")), *arguments, "--rpc", f"{HOST}:{rpc}", f"--timeout={TIMEOUT_SECONDS}s", "-qo", "json"]
-        return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
+        return Logctl(pathlib.Path(options.logd).with_name("logctl")).query(*arguments, "--rpc", f"{HOST}:{rpc}", f"--timeout={TIMEOUT_SECONDS}s", "-q")
 
     def start() -> None:
         for broker in brokers:

@@ -18,7 +18,6 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from confluent_kafka import Consumer, TopicPartition
 
 from harness import driver
-from harness.closed import metric
 from harness.report import DEADLINE, until
 from harness.wire import Connection, batch, batches_in, whole_batches
 from s3.servers import MIB, Endpoint
@@ -126,7 +125,7 @@ def outage(options: argparse.Namespace, endpoint: Endpoint) -> None:
 def downloaded(cluster: Deployment) -> float:
     """Since the broker's start, in percent of the tiered topic's size."""
     stored = sum(status["remote_bytes"] for status in cluster.status(TIERED)["partitions"])
-    return float(100 * metric(cluster.brokers[0], "logd_remote_downloaded_bytes_total") / stored)
+    return float(100 * cluster.brokers[0].metric("logd_remote_downloaded_bytes_total") / stored)
 
 
 def one_consumer(cluster: Deployment, topic: str) -> tuple[float, float]:

@@ -1,13 +1,11 @@
 """Crowds of connections, each against a broker of its own: how many there may be, and which of them are cut."""
 
 import pathlib
-import re
 import resource
 import select
 import socket
 import struct
 import time
-import urllib.request
 
 from harness import broker as brokers
 from harness.closed import Authority
@@ -31,14 +29,7 @@ def connect(broker, number):
 def counts(broker, reason, closed):
     """A client sees the end of its connection a moment before that is counted."""
     series = f'logd_kafka_connections_closed_total{{reason="{reason}"}}'
-    until(DEADLINE, f"{closed} connections count as closed for {reason}", lambda: metric(broker, series) == closed)
-
-
-def metric(broker, series):
-    admin = until(DEADLINE, "the broker says where its admin port is", lambda: re.search(r"http://(\S+) \(/livez", broker.log_text()))[1]
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{admin}/metrics", timeout=30) as answer:
-        lines = answer.read().decode().splitlines()
-    return next((float(line.rsplit(" ", 1)[1]) for line in lines if line.startswith(series)), 0.0)
+    until(DEADLINE, f"{closed} connections count as closed for {reason}", lambda: broker.metric(series) == closed)
 
 
 def serves(broker, topic):
@@ -71,7 +62,7 @@ def idle(options):
         print(f"     {count} idle connections cost {growth:.0f} MB, {1024 * growth / count:.1f} kB each")
         assert growth < count * 40 / 1024, f"{count} idle connections cost {growth:.0f} MB"
         serves(broker, "crowd")
-        assert metric(broker, "logd_kafka_connections ") >= count
+        assert broker.metric("logd_kafka_connections ") >= count
     finally:
         for s in clients:
             s.close()

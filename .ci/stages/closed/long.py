@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from confluent_kafka.admin import AclOperation
 
 from harness.agents import Tools, b64
-from harness.closed import MECHANISMS, Closed, metric
+from harness.closed import MECHANISMS, Closed
 from harness.ports import HOST
 from harness.report import DEADLINE, until
 from harness.wire import Connection, string
@@ -84,7 +84,7 @@ def a_new_certificate(options) -> None:
         return ssl.get_server_certificate((HOST, cluster.broker.port), timeout=20)
 
     def counted(outcome: str) -> float:
-        return metric(cluster.members()[0], f'logd_tls_reloads_total{{outcome="{outcome}"}}')
+        return cluster.members()[0].metric(f'logd_tls_reloads_total{{outcome="{outcome}"}}')
 
     try:
         with writer(cluster, "steady") as steady:

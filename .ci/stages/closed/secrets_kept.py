@@ -4,7 +4,7 @@ import base64
 import pathlib
 import subprocess
 
-from harness.closed import OWN, Closed, metrics
+from harness.closed import OWN, Closed
 
 
 def spelt(secret: bytes) -> set[bytes]:
@@ -23,7 +23,7 @@ def told(cluster: Closed) -> dict[str, bytes]:
         done = subprocess.run(command, env=first.environment(), capture_output=True, timeout=60)
         assert done.stdout, f"{name} says nothing: {done.stderr.decode()}"
         answers[name] = done.stdout + done.stderr
-    return answers | {f"the metrics of {broker.bootstrap}": metrics(broker).encode() for broker in cluster.members()}
+    return answers | {f"the metrics of {broker.bootstrap}": broker.metrics().encode() for broker in cluster.members()}
 
 
 def written(cluster: Closed) -> dict[str, bytes]:
