@@ -7,15 +7,15 @@ Usage: test_mixed_losses.py LOGD BUILDS
 
 import itertools
 import json
-import lzma
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
 import kit
 import mirrors
+from harness.logctl import Logctl
 from harness.process import clean_environment
+from harness.releases import unpack
 from harness.report import DEADLINE
 from model.clients import Clients
 from model.deployment import Build, Deployment, Environment
@@ -71,9 +71,8 @@ class MixedCluster:
         brokers = {build: broker for broker, build in self.cluster.builds.items()}
         for program, asked in itertools.product(self.builds, repeat=2):
             broker = brokers[self.builds[asked]]
-            command = [self.builds[program].logd.with_name("logctl"), *arguments, "--brokers", broker.bootstrap, "--rpc", f"127.0.0.1:{broker.rpc}"]
-            done = subprocess.run([*command, "--timeout", f"{DEADLINE}s"], input="", capture_output=True, text=True, env=clean_environment(),
-                                  timeout=3 * DEADLINE)
+            logctl = Logctl(self.builds[program].logd.with_name("logctl"), timeout=3 * DEADLINE, environment=clean_environment())
+            done = logctl.run(*arguments, "--brokers", broker.bootstrap, "--rpc", f"127.0.0.1:{broker.rpc}", "--timeout", f"{DEADLINE}s", given="")
             yield f"{self.finder} finder, {program} logctl, {asked} broker: {' '.join(arguments[:3])}", done
 
     def check_passes(self, *arguments):
@@ -179,8 +178,7 @@ def check_backup(mixed):
 
 def main(logd, releases, home):
     for program in "logd", "logctl":
-        (home / program).write_bytes(lzma.decompress((releases / f"{program}-{RELEASE}.xz").read_bytes()))
-        (home / program).chmod(0o755)
+        unpack(releases / f"{program}-{RELEASE}.xz", home / program)
     builds = {"old": Build.of(home / "logd"), "new": Build.of(logd)}
     for finder in builds:
         (home / finder).mkdir()

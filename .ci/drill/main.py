@@ -1,6 +1,5 @@
 """Takes six loaded brokers on limited disks through the manual's maintenance procedures, and reports what applications notice."""
 
-import lzma
 import pathlib
 import shutil
 import signal
@@ -10,17 +9,8 @@ import sys
 from drill.deployment import Setup
 from drill.execution import Drill, recording
 from drill.steps import STEPS
-from harness import driver
+from harness import driver, releases
 from harness.namespaces import enter_private_mounts
-
-
-def unpack_release(directory: pathlib.Path) -> pathlib.Path:
-    subprocess.run([driver.CI / "compat/old-builds", directory], check=True)
-    for archive in directory.glob("*.xz"):
-        program = directory / archive.name.split("-")[0]
-        program.write_bytes(lzma.decompress(archive.read_bytes()))
-        program.chmod(0o755)
-    return directory / "logd"
 
 
 def main() -> None:
@@ -36,7 +26,7 @@ def main() -> None:
     tools = driver.install(".", "qemu-system-common")
     builds = {"build": pathlib.Path(options.logd)}
     if options.compare:
-        builds["release"] = unpack_release(options.scratch / "bin")
+        builds["release"] = releases.install(options.scratch / "bin")
     enter_private_mounts()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # unmounts the volumes
 

@@ -3,7 +3,6 @@
 import argparse
 import concurrent.futures
 import itertools
-import lzma
 import os
 import pathlib
 import shutil
@@ -15,6 +14,7 @@ from collections.abc import Iterator
 from hypothesis.configuration import set_hypothesis_home_dir
 
 from harness import driver
+from harness.releases import unpack
 from harness.report import DEADLINE
 from model.deployment import Build, Environment
 from model.execution import Result, execute
@@ -47,8 +47,7 @@ def previous_build(options: argparse.Namespace) -> Build | None:
     path = pathlib.Path(options.previous)
     if path.suffix == ".xz":
         packed, path = path, options.scratch / path.stem
-        path.write_bytes(lzma.decompress(packed.read_bytes()))
-        path.chmod(0o755)
+        unpack(packed, path)
     return Build.of(path)
 
 

@@ -1,25 +1,19 @@
 """From open to closed, as docs/security.md has it, and from the first released build to this one, while clients write."""
 
-import json
-import lzma
-import os
 import pathlib
 import secrets
-import subprocess
-import sys
 import tempfile
 
-from harness import broker as brokers
+from harness import broker as brokers, releases
 from harness.agents import Tools, b64
 from harness.background import Background
 from harness.closed import Authority
-from harness.driver import ROOT
+from harness.logctl import Logctl
 from harness.ports import HOST
 from harness.report import until
 
 KINDS = ["java", "confluent-kafka", "kafkajs"]
-BUILDS = pathlib.Path(os.environ.get("OLD_BUILDS", ROOT.parent / "shared/compat/bin"))
-RELEASE = "logd-9b1067b.xz"
+FIRST_RELEASE = "9b1067b"
 CHUNK, PACE = 50, 50
 
 
@@ -58,32 +52,6 @@ class Writer(Background):
         assert self.moved_to is None
 
 
-class Operator:
-    """`logctl` of this build, with a certificate as soon as brokers have theirs."""
-
-    def __init__(self, program: pathlib.Path, bootstrap: str) -> None:
-        self.line = [program, "--brokers", bootstrap, "--timeout", "60s", "-o", "json"]
-
-    def tell(self, *arguments: str) -> str:
-        done = subprocess.run([*self.line, *arguments], capture_output=True, text=True, timeout=120)
-        assert done.returncode == 0, f"logctl {' '.join(arguments)}: {done.returncode}: {done.stderr or done.stdout}"
-        return done.stdout
-
-    def ask(self, *arguments: str) -> list | dict:
-        return json.loads(self.tell(*arguments))
-
-
-def released(home: pathlib.Path, today: str) -> str:
-    """The first release, or this build where its program is not at hand."""
-    if not (BUILDS / RELEASE).exists():
-        print(f"     {RELEASE} is not in {BUILDS} (OLD_BUILDS): this build is the older one too", file=sys.stderr)
-        return today
-    program = home / "logd-released"
-    program.write_bytes(lzma.decompress((BUILDS / RELEASE).read_bytes()))
-    program.chmod(0o755)
-    return str(program)
-
-
 def an_open_cluster_is_closed(options) -> None:
     home = pathlib.Path(tempfile.mkdtemp(prefix="closing-", dir=options.scratch))
     logctl = pathlib.Path(options.logd).parent / "logctl"
@@ -92,12 +60,13 @@ def an_open_cluster_is_closed(options) -> None:
     authority.user("admin")
     tools = Tools(options.tools, str(home))
     tools.compile_java()
-    cluster = brokers.Cluster(released(home, options.logd), str(home), auto_create=False, settings={"LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0"}).start()
-    operator = Operator(logctl, cluster.bootstrap)
+    released = releases.install(home / "release", FIRST_RELEASE)
+    cluster = brokers.Cluster(str(released), str(home), auto_create=False, settings={"LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0"}).start()
+    operator = Logctl(logctl, "--brokers", cluster.bootstrap, "--timeout", "60s", timeout=120)
     writers: list[Writer] = []
     try:
         for name in KINDS:
-            operator.tell("topic", "create", name, "-p", "1", "-r", "3")
+            operator.output("topic", "create", name, "-p", "1", "-r", "3")
             writers.append(Writer(tools, name, cluster.bootstrap))
             writers[-1].start()
         close(options, cluster, operator, authority, tools, writers)
@@ -105,7 +74,7 @@ def an_open_cluster_is_closed(options) -> None:
             writer.stop(90)
             read = writer.client.read({writer.name: {"0": writer.written}})
             assert [r["v"] for r in read] == writer.values(), f"{writer.name}: {len(read)} records of {writer.written}, or in another order"
-        assert operator.ask("security", "check")["closed"]
+        assert operator.query("security", "check")["closed"]
     finally:
         for writer in writers:
             writer.stopping.set()
@@ -113,7 +82,7 @@ def an_open_cluster_is_closed(options) -> None:
         cluster.stop()
 
 
-def close(options, cluster: brokers.Cluster, operator: Operator, authority: Authority, tools: Tools, writers: list[Writer]) -> None:
+def close(options, cluster: brokers.Cluster, operator: Logctl, authority: Authority, tools: Tools, writers: list[Writer]) -> None:
     """The steps of the page, in its order."""
     for number, broker in enumerate(cluster.brokers, 1):
         own = authority.folder / f"kafka-{number}"
@@ -125,22 +94,22 @@ def close(options, cluster: brokers.Cluster, operator: Operator, authority: Auth
             "LOGD_AUTH__MECHANISMS": "SCRAM-SHA-512,SCRAM-SHA-256", "LOGD_AUTH__SUPER_USERS": "User:CN=admin",
             "LOGD_AUTH__REQUIRED": "false", "LOGD_AUTH__ACLS": "log"}
         broker.start()
-        operator.tell("cluster", "health", "--wait", "healthy")
-    operator.line += ["--tls", str(authority.folder / "admin")]
-    operator.tell("cluster", "config", "set", "logd.rpc.tls=on")
+        operator.output("cluster", "health", "--wait", "healthy")
+    operator.command += ["--tls", str(authority.folder / "admin")]
+    operator.output("cluster", "config", "set", "logd.rpc.tls=on")
     for writer in writers:
         writer.goes_on()
         password = authority.folder / f"{writer.name}.password"
         password.write_text(secrets.token_hex(12) + "\n")
-        operator.tell("user", "set", writer.name, "--new-password-file", str(password))
-        seen = operator.ask("security", "denied")
+        operator.output("user", "set", writer.name, "--new-password-file", str(password))
+        seen = operator.query("security", "denied")
         assert any(d["principal"] == "User:ANONYMOUS" and d["name"] == writer.name for d in seen), f"{writer.name} is not listed: {seen}"
-        operator.tell("acl", "allow", f"User:{writer.name}", "--produce", writer.name, "--consume", writer.name, "--group", "*")
+        operator.output("acl", "allow", f"User:{writer.name}", "--produce", writer.name, "--consume", writer.name, "--group", "*")
         security = {"ca": str(authority.folder / "ca.crt"), "user": writer.name, "password": password.read_text().strip(), "mechanism": "SCRAM-SHA-512"}
         writer.move(tools.secured(security))
-    left = [c for c in operator.ask("security", "clients") if c["connections"] and not c["client_id"].startswith("logctl")]
+    left = [c for c in operator.query("security", "clients") if c["connections"] and not c["client_id"].startswith("logctl")]
     assert not left, f"these have not moved: {left}"
     for setting in ("logd.auth.acls=on", "logd.auth.required=true", "logd.tls.mode=on"):
-        operator.tell("cluster", "config", "set", setting)
+        operator.output("cluster", "config", "set", setting)
         for writer in writers:
             writer.goes_on()
