@@ -13,10 +13,11 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  quick:
+  test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     env:
+      CARGO_INCREMENTAL: "0" # as in .ci/run, so that both steps share their builds
       RUSTUP_TOOLCHAIN: "1.95" # rust-version in Cargo.toml
     steps:
       - uses: actions/checkout@v5
@@ -32,5 +33,6 @@ jobs:
           path: |
             ~/.cargo/registry
             target
-          key: quick-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          key: test-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
       - run: .ci/run quick --keep-going
+      - run: cargo test --workspace --locked --no-fail-fast
