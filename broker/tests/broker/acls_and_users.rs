@@ -1,9 +1,8 @@
 //! ACLs and users as Kafka's tools see and change them.
 
-use crate::common::Broker;
 use crate::common::access::*;
-use crate::common::members::until_seen;
 use crate::common::requests::*;
+use crate::common::{Broker, until_seen};
 use logd::access::{Kind, Operation};
 use logd_proto::messages::*;
 use logd_proto::scram::{Mechanism, SaltedPassword};

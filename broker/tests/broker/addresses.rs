@@ -1,50 +1,49 @@
 //! Brokers whose addresses changed while they were down, and brokers on IPv6.
 
-use crate::common::PATIENCE;
-use crate::common::members::{Member, Place, place, until, until_seen};
 use crate::common::pki::{ADMIN, Pki, tls};
 use crate::common::traffic::{consume_all, produce_all};
+use crate::common::{Addresses, Broker, PATIENCE, free_addresses, until, until_seen};
 use logd_client::{Client, RetryPolicy};
 use rcgen::SanType;
 use std::collections::BTreeSet;
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 
-fn seeds(places: &[Place]) -> String {
+fn seeds(places: &[Addresses]) -> String {
     let all: Vec<String> = places.iter().map(|p| p[2].to_string()).collect();
     all.join(",")
 }
 
-fn place_of(member: &Member) -> Place {
+fn place_of(member: &Broker) -> Addresses {
     [member.kafka, member.admin, member.rpc]
 }
 
 /// Kills all brokers, starts them at `places`, and waits until they serve.
-fn relocate(members: &mut [Member], places: &[Place], seeds: &str) {
-    members.iter_mut().for_each(Member::kill);
+fn relocate(members: &mut [Broker], places: &[Addresses], seeds: &str) {
+    members.iter_mut().for_each(Broker::kill);
     for (member, place) in members.iter_mut().zip(places) {
-        member.begin_at(*place, seeds);
+        member.respawn_at(*place, seeds);
     }
-    members.iter().for_each(Member::wait);
+    members.iter().for_each(Broker::wait);
 }
 
 /// Waits until the metadata has three voters and every broker has stored the addresses of all others.
-async fn wait_until_formed(members: &[Member]) {
+async fn wait_until_formed(members: &[Broker]) {
     let voters = async || members[0].quorum().await.0.len();
     until_seen("three brokers vote", voters, |count| *count >= 3).await;
     wait_until_addresses_are_stored(members);
 }
 
-fn wait_until_addresses_are_stored(members: &[Member]) {
+fn wait_until_addresses_are_stored(members: &[Broker]) {
     for member in members {
         for peer in members.iter().filter(|peer| peer.rpc != member.rpc) {
             until("a peer's address is stored", || {
-                member.card().contains(&peer.rpc.to_string())
+                member.membership_file().contains(&peer.rpc.to_string())
             });
         }
     }
 }
 
-async fn assert_records_survive(mut members: Vec<Member>, places: &[Place], seeds: &str) {
+async fn assert_records_survive(mut members: Vec<Broker>, places: &[Addresses], seeds: &str) {
     wait_until_formed(&members).await;
     members[0].create("kept", &[&[1, 2, 3]]).await;
     produce_all(&[members[0].kafka], "kept", 0..10);
@@ -56,7 +55,7 @@ async fn assert_records_survive(mut members: Vec<Member>, places: &[Place], seed
 }
 
 /// Waits until the client is told exactly these addresses.
-async fn wait_until_advertised(client: &Client, places: &[Place]) {
+async fn wait_until_advertised(client: &Client, places: &[Addresses]) {
     let expected: BTreeSet<String> = places.iter().map(|p| p[0].to_string()).collect();
     let look = async || {
         let brokers = client.admin().describe_cluster().await.ok()?.brokers;
@@ -70,31 +69,46 @@ async fn wait_until_advertised(client: &Client, places: &[Place]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn five_moved_brokers_find_each_other_through_one_seed() {
-    let places = [(); 5].map(|()| place());
-    assert_records_survive(Member::found(5).await, &places, &seeds(&places[4..])).await;
+    let places = [(); 5].map(|()| free_addresses());
+    assert_records_survive(
+        Broker::cluster(5).start().await,
+        &places,
+        &seeds(&places[4..]),
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_moved_broker_rejoins_a_full_restart_without_seeds() {
-    let members = Member::found(3).await;
-    let places = [place(), place_of(&members[1]), place_of(&members[2])];
+    let members = Broker::cluster(3).start().await;
+    let places = [
+        free_addresses(),
+        place_of(&members[1]),
+        place_of(&members[2]),
+    ];
     assert_records_survive(members, &places, "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_of_a_secured_cluster_swap_addresses_and_move() {
-    let (pki, first) = (Pki::new(), [place(), place(), place()]);
+    let (pki, first) = (
+        Pki::new(),
+        [free_addresses(), free_addresses(), free_addresses()],
+    );
     let begin = |number: usize| {
         let settings = pki.closed(&pki.broker(&format!("kafka-{number}")));
-        Member::begin_set(first[number], &seeds(&first), "", &settings)
+        Broker::spawn_with(first[number], &seeds(&first), &settings)
     };
     let mut members = [0, 1, 2].map(begin);
-    members.iter().for_each(Member::wait);
+    members.iter().for_each(Broker::wait);
     for number in 0..3 {
         pki.until_said(&format!("identity=\"logd://broker/kafka-{number}\""));
     }
     let admin = pki.user(ADMIN);
-    for places in [[first[1], first[2], first[0]], [place(), place(), place()]] {
+    for places in [
+        [first[1], first[2], first[0]],
+        [free_addresses(), free_addresses(), free_addresses()],
+    ] {
         wait_until_addresses_are_stored(&members);
         relocate(&mut members, &places, &seeds(&places));
         let client = Client::builder([places[0][0].to_string()]).tls(tls(&admin));
@@ -104,21 +118,21 @@ async fn brokers_of_a_secured_cluster_swap_addresses_and_move() {
 }
 
 /// Places for three brokers on `::1`; `None` if IPv6 is disabled, as in many containers.
-fn ipv6_places() -> Option<[Place; 3]> {
+fn ipv6_places() -> Option<[Addresses; 3]> {
     if let Err(error) = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) {
         eprintln!("skipped: this machine has no IPv6 loopback address: {error}");
         return None;
     }
     let on_ipv6 = |free: SocketAddr| SocketAddr::from((Ipv6Addr::LOCALHOST, free.port()));
-    Some([(); 3].map(|()| place().map(on_ipv6)))
+    Some([(); 3].map(|()| free_addresses().map(on_ipv6)))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_moves_to_advertised_ipv6_addresses() {
     let Some(places) = ipv6_places() else { return };
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     for member in &mut members {
-        member.set(&[("LOGD_RPC__ADVERTISE", "[::1]:0")]);
+        member.set_all(&[("LOGD_RPC__ADVERTISE", "[::1]:0")]);
     }
     assert_records_survive(members, &places, &seeds(&places)).await;
 }
@@ -135,9 +149,9 @@ async fn a_secured_cluster_advertises_the_ipv6_addresses_of_its_certificates() {
             SanType::URI(identity),
         ];
         let settings = pki.closed(&pki.issue(&name, &name, &names));
-        Member::begin_set(places[number], &seeds(&places), "", &settings)
+        Broker::spawn_with(places[number], &seeds(&places), &settings)
     });
-    members.iter().for_each(Member::wait);
+    members.iter().for_each(Broker::wait);
     let client = Client::builder([places[0][0].to_string()]).tls(tls(&pki.user(ADMIN)));
     let client = client.retry(RetryPolicy::until(PATIENCE)).build();
     wait_until_advertised(&client, &places).await;

@@ -1,9 +1,8 @@
 //! The audit log: who was refused, who changed what, and nothing that is secret.
 
-use crate::common::Broker;
 use crate::common::access::*;
-use crate::common::members::until;
 use crate::common::requests::*;
+use crate::common::{Broker, until};
 use logd::access::{Kind, Operation};
 use logd_proto::StrBytes;
 use logd_proto::message;

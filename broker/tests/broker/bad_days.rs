@@ -1,8 +1,7 @@
 //! Days on which clients and operators do what hurts: the broker lives, and others do not notice.
 
-use crate::common::members::until_seen;
 use crate::common::requests::*;
-use crate::common::{Broker, OPEN_FILES, PATIENCE, delayed_fetch};
+use crate::common::{Broker, OPEN_FILES, PATIENCE, delayed_fetch, until_seen};
 use logd_proto::ErrorCode;
 use logd_proto::api::encode_request;
 use logd_proto::message;
@@ -165,7 +164,7 @@ async fn connections_do_not_take_the_descriptors_that_the_disk_needs() {
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    assert!(broker.is_alive());
+    assert!(broker.is_running());
     drop(idle);
     let begun = Instant::now();
     loop {

@@ -1,11 +1,10 @@
 //! What operators and rollouts see of a broker that is catching up.
 
-use crate::common::members::{Member, until, until_seen};
-use crate::common::page;
 use crate::common::traffic::produce_all;
+use crate::common::{Broker, page, until, until_seen};
 use logd_proto::rpc::admin::{CopyProgress, ListCopiesRequest};
 
-async fn copies(at: &Member) -> Vec<CopyProgress> {
+async fn copies(at: &Broker) -> Vec<CopyProgress> {
     let request = ListCopiesRequest { local: false };
     let response = at.operator().await.list_copies(request).await;
     response.expect("a response").into_inner().copies
@@ -13,7 +12,7 @@ async fn copies(at: &Member) -> Vec<CopyProgress> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_lacks_records_holds_up_a_rollout_and_status_says_why() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0].create("orders", &[&[1, 2, 3]]).await;
     let admin = members[2].admin;
     let passes = |path| page(admin, path).starts_with("HTTP/1.1 200");
@@ -27,7 +26,7 @@ async fn a_broker_that_lacks_records_holds_up_a_rollout_and_status_says_why() {
     )
     .await;
 
-    members[2].set(&[("LOGD_STORAGE__RESERVE_BYTES", (1u64 << 50).to_string())]);
+    members[2].set_all(&[("LOGD_STORAGE__RESERVE_BYTES", (1u64 << 50).to_string())]);
     members[2].restart();
     until_seen(
         "it is full",
@@ -40,7 +39,7 @@ async fn a_broker_that_lacks_records_holds_up_a_rollout_and_status_says_why() {
     assert!(!members[0].describe("orders").await[0].in_sync.contains(&3));
 
     members[2].kill();
-    members[2].set(&[("LOGD_STORAGE__RESERVE_BYTES", "1048576")]);
+    members[2].set_all(&[("LOGD_STORAGE__RESERVE_BYTES", "1048576")]);
     members[2].restart();
     until("it is in sync", || passes("/readyz?in_sync"));
     until_seen("nothing remains", || copies(&members[1]), Vec::is_empty).await;

@@ -1,13 +1,13 @@
 //! Administration of a cluster: any broker is asked, all go by it.
 
-use crate::common::members::{Member, PartitionView, until_seen};
 use crate::common::requests::*;
+use crate::common::{Broker, PartitionView, until_seen};
 use logd_proto::ErrorCode;
 use logd_proto::message;
 use logd_proto::messages::*;
 use tokio::net::TcpStream;
 
-async fn connect(member: &Member) -> TcpStream {
+async fn connect(member: &Broker) -> TcpStream {
     TcpStream::connect(member.kafka).await.expect("it accepts")
 }
 
@@ -20,7 +20,7 @@ fn produce_to(topic: &str, index: i32, bytes: usize) -> ProduceRequest {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn trap_35_a_change_that_one_broker_took_holds_on_all_of_them() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     let replicas: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
     members[0].create("all", &replicas).await;
     let led = |all: &Vec<PartitionView>| all.iter().map(|p| p.leader).eq([1, 2, 3]);
@@ -52,7 +52,7 @@ async fn trap_35_a_change_that_one_broker_took_holds_on_all_of_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_grows_over_the_brokers_and_its_new_partitions_outlive_any_one() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0].create("grown", &[&[1, 2, 3]]).await;
     let topic = message!(create_partitions_request::CreatePartitionsTopic {
         name: "grown".into(),
@@ -71,7 +71,7 @@ async fn a_topic_grows_over_the_brokers_and_its_new_partitions_outlive_any_one()
         let first = partitions.iter().filter(|p| p.replicas[0] == node).count();
         assert_eq!(first, 2, "{partitions:?}");
     }
-    let written = async |member: &Member, index| {
+    let written = async |member: &Broker, index| {
         let mut socket = connect(member).await;
         produced(&mut socket, &produce_to("grown", index, 10)).await[0].error_code
     };
@@ -106,7 +106,7 @@ fn cut(topic: &str, offset: i64) -> DeleteRecordsRequest {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn trap_30_the_next_leader_knows_what_was_deleted() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0].create("cut", &[&[1, 2, 3]]).await;
     for _ in 0..4 {
         let request = produce_to("cut", 0, 10);
@@ -138,7 +138,7 @@ async fn trap_30_the_next_leader_knows_what_was_deleted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_holds_nothing_is_unregistered() {
-    let members = Member::found(4).await;
+    let members = Broker::cluster(4).start().await;
     members[0].create("held", &[&[1, 2, 3]]).await;
     let unregister = |id| message!(UnregisterBrokerRequest { broker_id: id });
     let needed = ask(&mut connect(&members[0]).await, &unregister(3), 0).await;
@@ -155,7 +155,7 @@ async fn a_broker_that_holds_nothing_is_unregistered() {
 /// Found by reading: a replica that did not lead kept its files until it did.
 #[tokio::test(flavor = "multi_thread")]
 async fn old_segments_go_from_every_replica_not_from_the_leaders_alone() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     let configs = [("segment.bytes", "16384"), ("retention.bytes", "40000")];
     members[0]
         .create_with("short", &[&[1, 2, 3]], &configs)
@@ -191,7 +191,7 @@ fn new_user(name: &str) -> AlterUserScramCredentialsRequest {
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_is_let_in_by_one_broker_is_let_in_by_the_others_at_once() {
     const USERS: usize = 20;
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     let mut sockets = Vec::new();
     for member in &members {
         sockets.push(connect(member).await);
@@ -210,7 +210,7 @@ async fn whoever_is_let_in_by_one_broker_is_let_in_by_the_others_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_broker_validates_a_change_against_what_another_has_confirmed() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     let mut first = connect(&members[0]).await;
     for round in 0..5 {
         let metadata = ask(&mut first, &MetadataRequest::default(), 9).await;

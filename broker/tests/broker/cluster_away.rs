@@ -1,7 +1,7 @@
 //! What clients are told while a broker is down: nobody is sent to it who need not be.
 
-use crate::common::members::{Member, until_seen};
 use crate::common::requests::*;
+use crate::common::{Broker, until_seen};
 use logd_proto::ErrorCode;
 use logd_proto::message;
 use logd_proto::messages::*;
@@ -12,7 +12,7 @@ use std::time::Duration;
 type Told = (Vec<i32>, Option<(i16, i32, Vec<i32>)>);
 
 /// Metadata of one topic, or of none.
-async fn told(by: &Member, topic: Option<&str>) -> Told {
+async fn told(by: &Broker, topic: Option<&str>) -> Told {
     let wanted = topic.map(|name| {
         message!(metadata_request::MetadataRequestTopic {
             name: Some(name.into())
@@ -31,14 +31,14 @@ async fn told(by: &Member, topic: Option<&str>) -> Told {
     (brokers, partition)
 }
 
-async fn health(at: &Member) -> HealthResponse {
+async fn health(at: &Broker) -> HealthResponse {
     let asked = at.operator().await.health(HealthRequest {}).await;
     asked.expect("an answer").into_inner()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_is_down_is_not_named_to_clients_until_it_is_back() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0].create("everywhere", &[&[3, 1, 2]]).await;
     members[0].create("there", &[&[3]]).await;
     let led = |leader| (vec![1, 2, 3], Some((0, leader, vec![])));
@@ -99,8 +99,8 @@ async fn a_broker_that_is_down_is_not_named_to_clients_until_it_is_back() {
     let code = ErrorCode::CoordinatorLoadInProgress.code();
     assert_eq!((none.error_code, none.producer_id), (code, -1));
 
-    members[1].begin_again();
-    members[2].begin_again();
+    members[1].respawn();
+    members[2].respawn();
     for topic in ["everywhere", "there"] {
         until_seen(
             "all is as it was",
@@ -115,7 +115,7 @@ async fn a_broker_that_is_down_is_not_named_to_clients_until_it_is_back() {
 }
 
 /// Whether a topic of three replicas is whole: by what clients are told, and then by what operators are.
-async fn whole(by: &Member, topic: &str) -> (bool, bool) {
+async fn whole(by: &Broker, topic: &str) -> (bool, bool) {
     let told = by.describe(topic).await;
     let told = told.iter().all(|p| p.in_sync == [1, 2, 3]);
     let health = health(by).await;
@@ -125,7 +125,7 @@ async fn whole(by: &Member, topic: &str) -> (bool, bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_are_in_sync_for_clients_when_they_are_for_operators() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0].create("kept", &[&[3, 1, 2], &[1, 2, 3]]).await;
     for member in &members {
         until_seen(
@@ -155,7 +155,7 @@ async fn replicas_are_in_sync_for_clients_when_they_are_for_operators() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn producers_wait_together_for_ids_that_nobody_can_give() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     let quorum = async || members[0].quorum().await.0.len();
     until_seen("all vote", quorum, |voters| *voters == 3).await;
     members.drain(1..);
@@ -177,7 +177,7 @@ async fn producers_wait_together_for_ids_that_nobody_can_give() {
 }
 
 /// The name of a group that a broker coordinates.
-async fn group_of(at: &Member, node: i32) -> String {
+async fn group_of(at: &Broker, node: i32) -> String {
     let mut socket = at.connect().await;
     let mut number = 0;
     loop {
@@ -192,14 +192,14 @@ async fn group_of(at: &Member, node: i32) -> String {
     }
 }
 
-async fn commit(at: &Member, request: &OffsetCommitRequest) -> i16 {
+async fn commit(at: &Broker, request: &OffsetCommitRequest) -> i16 {
     let answer = ask(&mut at.connect().await, request, 8).await;
     answer.topics[0].partitions[0].error_code
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_lost_the_others_sends_the_members_of_its_groups_to_look_for_a_coordinator() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0].create("there", &[&[1, 2, 3]]).await;
     let group = group_of(&members[0], 1).await;
     let partition = message!(offset_commit_request::OffsetCommitRequestPartition {
@@ -227,7 +227,7 @@ async fn a_broker_that_lost_the_others_sends_the_members_of_its_groups_to_look_f
 
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_that_nobody_can_create_now_hold_up_a_request_once() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0].create("there", &[&[1]]).await;
     let quorum = async || members[0].quorum().await.0.len();
     until_seen("all vote", quorum, |voters| *voters == 3).await;

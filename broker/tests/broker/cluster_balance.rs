@@ -1,8 +1,7 @@
 //! Rebalancing by load, on request and continuously.
 
-use crate::common::members::{Member, place, until_seen};
-use crate::common::metric;
 use crate::common::requests::{SET, alter_or_try, ask, batch_of, now_ms, produce};
+use crate::common::{Broker, free_addresses, metric, until_seen};
 use logd_proto::rpc::admin::*;
 use std::collections::BTreeSet;
 use tonic::{Code, Status};
@@ -10,18 +9,18 @@ use tonic::{Code, Status};
 const BROKER: i8 = 4;
 const BATCH_BYTES: usize = 512 << 10;
 
-async fn plan(at: &Member) -> Result<LoadRebalanceResponse, Status> {
+async fn plan(at: &Broker) -> Result<LoadRebalanceResponse, Status> {
     let mut operator = at.operator().await;
     let response = operator.plan_load_rebalance(LoadRebalanceRequest {}).await;
     response.map(tonic::Response::into_inner)
 }
 
-async fn measured_plan(at: &Member) -> LoadRebalanceResponse {
+async fn measured_plan(at: &Broker) -> LoadRebalanceResponse {
     let plan = until_seen("the load is measured", || plan(at), Result::is_ok).await;
     plan.expect("a plan")
 }
 
-async fn balancer_reports(at: &Member, state: &str, reason: &str) -> DescribeBalancerResponse {
+async fn balancer_reports(at: &Broker, state: &str, reason: &str) -> DescribeBalancerResponse {
     let status = async || {
         let request = DescribeBalancerRequest::default();
         let response = at.operator().await.describe_balancer(request).await;
@@ -35,7 +34,7 @@ async fn balancer_reports(at: &Member, state: &str, reason: &str) -> DescribeBal
     .await
 }
 
-async fn settled(at: &Member) {
+async fn settled(at: &Broker) {
     let health = async || {
         let response = at.operator().await.health(HealthRequest {}).await;
         response.expect("a response").into_inner()
@@ -46,13 +45,13 @@ async fn settled(at: &Member) {
     .await;
 }
 
-async fn set(at: &Member, name: &str, value: &str) -> (i16, String) {
+async fn set(at: &Broker, name: &str, value: &str) -> (i16, String) {
     let changes = [(name, SET, Some(value))];
     alter_or_try(&mut at.connect().await, (BROKER, ""), &changes, false).await
 }
 
 /// Tries once to write a batch to the topic's only partition.
-async fn write(members: &[Member], topic: &str) -> bool {
+async fn write(members: &[Broker], topic: &str) -> bool {
     let leader = members[0].describe(topic).await.first().map(|p| p.leader);
     let Some(leader @ 1..) = leader else {
         return false;
@@ -67,7 +66,7 @@ async fn write(members: &[Member], topic: &str) -> bool {
     response.responses[0].partition_responses[0].error_code == 0
 }
 
-async fn create_topics(at: &Member, count: usize, replicas: &[i32]) -> Vec<String> {
+async fn create_topics(at: &Broker, count: usize, replicas: &[i32]) -> Vec<String> {
     let topics: Vec<String> = (0..count).map(|n| format!("t{n}")).collect();
     for topic in &topics {
         at.create(topic, &[replicas]).await;
@@ -77,7 +76,10 @@ async fn create_topics(at: &Member, count: usize, replicas: &[i32]) -> Vec<Strin
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_rebalance_evens_out_disks_within_racks_and_a_second_moves_nothing() {
-    let mut members = Member::found_in(&["a", "b", "c", "a"]).await;
+    let mut members = Broker::cluster(4)
+        .racks(&["a", "b", "c", "a"])
+        .start()
+        .await;
     let in_rack_a: Vec<i32> = (1..)
         .zip(&members)
         .filter(|(_, m)| m.rack == "a")
@@ -117,7 +119,7 @@ async fn one_rebalance_evens_out_disks_within_racks_and_a_second_moves_nothing()
             "{planned:?}"
         );
     }
-    assert_eq!(at.moving().await, [], "a plan changes nothing");
+    assert_eq!(at.reassignments().await, [], "a plan changes nothing");
 
     let run = at
         .operator()
@@ -156,7 +158,7 @@ async fn one_rebalance_evens_out_disks_within_racks_and_a_second_moves_nothing()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn continuous_balancing_spreads_busy_leaders_and_pauses_while_a_broker_is_down() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     let topics = create_topics(&members[0], 3, &[1, 2, 3]).await;
     settled(&members[0]).await;
     balancer_reports(&members[0], "disabled", "balance.enable").await;
@@ -187,7 +189,7 @@ async fn continuous_balancing_spreads_busy_leaders_and_pauses_while_a_broker_is_
         let status = balancer_reports(member, "paused", &reason).await;
         assert_ne!(status.controller, controller);
     }
-    let paused = |m: &Member| metric(m.admin, "logd_balancer_state{state=\"paused\"}");
+    let paused = |m: &Broker| metric(m.admin, "logd_balancer_state{state=\"paused\"}");
     let total = async || members.iter().map(paused).sum::<f64>();
     until_seen("only the controller exports it", total, |sum| *sum == 1.0).await;
 }
@@ -198,9 +200,9 @@ async fn balancing_by_load_waits_for_feature_level_9() {
         ("LOGD_NODE__FEATURE_LEVEL_MAX", "8"),
         ("LOGD_BALANCE__ENABLE", "true"),
     ];
-    let first = Member::begin_set(place(), "", "", &held);
+    let first = Broker::spawn_with(free_addresses(), "", &held);
     first.wait();
-    let second = Member::start(place(), &[first.rpc]);
+    let second = Broker::join(free_addresses(), &[first.rpc]);
     until_seen("both meet", || second.brokers(), |b| *b == [1, 2]).await;
     let refusal = plan(&second).await.expect_err("the level is too low");
     assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal}");

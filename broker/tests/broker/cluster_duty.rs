@@ -1,20 +1,19 @@
 //! Brokers that are drained, decommissioned and levelled while clients use them, through the operator's door.
 
-use crate::common::members::{Member, place, until, until_seen};
-use crate::common::metric;
 use crate::common::traffic::{Consuming, Producing};
+use crate::common::{Broker, free_addresses, metric, until, until_seen};
 use futures_util::future::join_all;
 use logd_proto::rpc::admin::*;
 use std::net::SocketAddr;
 use tonic::Code;
 
-async fn cluster(at: &Member) -> DescribeClusterResponse {
+async fn cluster(at: &Broker) -> DescribeClusterResponse {
     let mut operator = at.operator().await;
     let asked = operator.describe_cluster(DescribeClusterRequest {}).await;
     asked.expect("an answer").into_inner()
 }
 
-async fn plan(at: &Member) -> Vec<PlannedMove> {
+async fn plan(at: &Broker) -> Vec<PlannedMove> {
     let asked = at
         .operator()
         .await
@@ -23,7 +22,7 @@ async fn plan(at: &Member) -> Vec<PlannedMove> {
     asked.expect("an answer").into_inner().moves
 }
 
-async fn partitions(at: &Member, topic: &str) -> Vec<Partition> {
+async fn partitions(at: &Broker, topic: &str) -> Vec<Partition> {
     let request = ListPartitionsRequest {
         topic: topic.into(),
         led_here: false,
@@ -35,7 +34,7 @@ async fn partitions(at: &Member, topic: &str) -> Vec<Partition> {
     }
 }
 
-async fn well(at: &Member) {
+async fn well(at: &Broker) {
     until_seen(
         "the cluster is healthy",
         || at.health(),
@@ -46,9 +45,9 @@ async fn well(at: &Member) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_one_broker_held_is_levelled_over_three() {
-    let places = [place(), place(), place()];
+    let places = [free_addresses(), free_addresses(), free_addresses()];
     let brokers = places.map(|p| p[0]);
-    let one = Member::start(places[0], &[]);
+    let one = Broker::join(places[0], &[]);
     one.create("level", &[&[1], &[1], &[1], &[1], &[1], &[1]])
         .await;
     let producing = Producing::begin(&brokers, "level");
@@ -60,8 +59,8 @@ async fn what_one_broker_held_is_levelled_over_three() {
         |p| !p.is_empty() && p.iter().all(|p| p.leader == Some(1)),
     )
     .await;
-    let two = Member::start(places[1], &[one.rpc]);
-    let three = Member::start(places[2], &[one.rpc]);
+    let two = Broker::join(places[1], &[one.rpc]);
+    let three = Broker::join(places[2], &[one.rpc]);
     until_seen("all meet", || three.brokers(), |b| *b == [1, 2, 3]).await;
     until_seen("all meet", || two.brokers(), |b| *b == [1, 2, 3]).await;
     let planned = plan(&two).await;
@@ -114,7 +113,7 @@ async fn what_one_broker_held_is_levelled_over_three() {
 /// A leader that hands over takes no more records. If its heir hangs, it must end this by itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions_that_are_handed_to_a_broker_that_hangs_are_led_again() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     members[0].create("kept", &[&[1, 2, 3][..]; 6]).await;
     let all: Vec<SocketAddr> = members.iter().map(|m| m.kafka).collect();
     let consuming = Consuming::begin(&all, "kept", 6);
@@ -150,7 +149,7 @@ async fn partitions_that_are_handed_to_a_broker_that_hangs_are_led_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_is_drained_resumed_and_decommissioned() {
-    let mut members = Member::found(4).await;
+    let mut members = Broker::cluster(4).start().await;
     let replicas: [&[i32]; 4] = [&[1, 2, 3], &[2, 3, 4], &[3, 4, 1], &[1, 4, 2]];
     members[1].create("kept", &replicas).await;
     let producing = {
@@ -203,7 +202,7 @@ async fn a_broker_is_drained_resumed_and_decommissioned() {
     }
     until("its process ends", || !members[0].is_running());
     // Its disk is not taken back.
-    members[0].begin_again();
+    members[0].respawn();
     until("it refuses to start", || !members[0].is_running());
     let at = &members[1];
     until_seen(
@@ -223,7 +222,7 @@ async fn a_broker_is_drained_resumed_and_decommissioned() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_ails_a_cluster_is_said_and_nothing_is_forced() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0].create("lost", &[&[3, 2], &[3, 1]]).await;
     members[0].create("kept", &[&[1, 2, 3]]).await;
     well(&members[0]).await;
@@ -239,7 +238,7 @@ async fn what_ails_a_cluster_is_said_and_nothing_is_forced() {
     )
     .await;
     until("its leader counts what it lacks", || {
-        let lacking = |m: &Member| metric(m.admin, "logd_partitions_under_replicated");
+        let lacking = |m: &Broker| metric(m.admin, "logd_partitions_under_replicated");
         members[..2].iter().map(lacking).sum::<f64>() == 1.0
     });
     assert!(!ill.healthy && !ill.metadata_leaderless);
@@ -274,7 +273,7 @@ async fn what_ails_a_cluster_is_said_and_nothing_is_forced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn moves_that_cannot_end_are_cancelled_with_the_rebalance() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0].create("pair", &[&[1, 2]]).await;
     members[2].kill();
     let at = &members[0];
@@ -297,12 +296,12 @@ async fn moves_that_cannot_end_are_cancelled_with_the_rebalance() {
     assert_eq!((&from[..], &to[..]), (&[1, 3][..], &[1, 2][..]));
     let back = partitions(at, "pair").await;
     assert_eq!(back[0].target, [1, 2]);
-    assert_eq!(at.moving().await, []);
+    assert_eq!(at.reassignments().await, []);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_preferred_leader_that_has_been_away_leads_again() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[1].create("led", &[&[1, 2, 3]]).await;
     members[0].kill();
     let leader = async || members[1].describe("led").await[0].leader;

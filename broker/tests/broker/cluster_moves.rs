@@ -1,8 +1,8 @@
 //! Partitions that move between real brokers while clients use them.
 
-use crate::common::members::{Member, PartitionView, place, until, until_seen};
 use crate::common::requests::{SET, alter_or_try};
 use crate::common::traffic::{Consuming, Producing, log_start, produce_all};
+use crate::common::{Broker, PartitionView, free_addresses, until, until_seen};
 use logd_proto::ErrorCode;
 use std::net::SocketAddr;
 
@@ -10,8 +10,8 @@ use std::net::SocketAddr;
 const ALL_BROKERS: (i8, &str) = (4, "");
 
 /// Nothing moves, and every replica of the topic keeps up.
-async fn settled(at: &Member, topic: &str) -> Vec<PartitionView> {
-    let looked = async || (at.moving().await, at.describe(topic).await);
+async fn settled(at: &Broker, topic: &str) -> Vec<PartitionView> {
+    let looked = async || (at.reassignments().await, at.describe(topic).await);
     let (_, partitions) = until_seen("every replica keeps up", looked, |(moving, partitions)| {
         moving.is_empty() && partitions.iter().all(PartitionView::is_whole)
     })
@@ -20,7 +20,7 @@ async fn settled(at: &Member, topic: &str) -> Vec<PartitionView> {
 }
 
 /// So many bytes per second are sent to replicas that are filled, by each broker; 0: without limit.
-async fn fill_at(at: &Member, rate: &str) {
+async fn fill_at(at: &Broker, rate: &str) {
     let change = ("logd.rpc.learner_bytes_per_second", SET, Some(rate));
     let mut client = at.connect().await;
     let altered = alter_or_try(&mut client, ALL_BROKERS, &[change], false).await;
@@ -29,15 +29,15 @@ async fn fill_at(at: &Member, rate: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_broker_grows_into_three_while_a_producer_runs() {
-    let places = [place(), place(), place()];
+    let places = [free_addresses(), free_addresses(), free_addresses()];
     // Clients know where all three will be, or they could not outlive the first.
     let brokers = places.map(|p| p[0]);
-    let one = Member::start(places[0], &[]);
+    let one = Broker::join(places[0], &[]);
     one.create("grow", &[&[1], &[1], &[1]]).await;
     let consuming = Consuming::begin(&brokers, "grow", 3);
     let producing = Producing::begin(&brokers, "grow");
-    let two = Member::start(places[1], &[one.rpc]);
-    let three = Member::start(places[2], &[one.rpc]);
+    let two = Broker::join(places[1], &[one.rpc]);
+    let three = Broker::join(places[2], &[one.rpc]);
     until_seen(
         "three vote on metadata",
         || one.quorum(),
@@ -80,7 +80,7 @@ async fn one_broker_grows_into_three_while_a_producer_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_moves_while_clients_use_it_and_leaves_nothing_behind() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     let all: Vec<SocketAddr> = members.iter().map(|m| m.kafka).collect();
     members[0].create("moving", &[&[1]]).await;
     let consuming = Consuming::begin(&all, "moving", 1);
@@ -103,16 +103,16 @@ async fn a_partition_moves_while_clients_use_it_and_leaves_nothing_behind() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_that_cannot_end_is_shown_and_cancelled() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0].create("stuck", &[&[1]]).await;
     members[2].kill();
     let at = &members[0];
     until_seen("one is away", || at.brokers(), |b| *b == [1, 2]).await;
     assert_eq!(at.reassign("stuck", 0, Some(&[3, 1])).await, 0);
-    let moving = at.moving().await;
+    let moving = at.reassignments().await;
     assert_eq!(moving, [("stuck".to_owned(), 0, vec![3], vec![])]);
     assert_eq!(at.reassign("stuck", 0, None).await, 0);
-    assert_eq!(at.moving().await, []);
+    assert_eq!(at.reassignments().await, []);
     assert_eq!(at.describe("stuck").await[0].replicas, [1]);
     let again = at.reassign("stuck", 0, None).await;
     assert_eq!(again, ErrorCode::NoReassignmentInProgress.code());
@@ -125,12 +125,12 @@ async fn a_move_that_cannot_end_is_shown_and_cancelled() {
 /// Replicas are filled at a rate that is never done; the metadata does not wait for it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_disk_votes_on_metadata_before_it_has_its_partitions() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0].create("slow", &[&[1, 2, 3]]).await;
     let brokers: Vec<SocketAddr> = members.iter().map(|m| m.kafka).collect();
     produce_all(&brokers, "slow", 0..10_000);
     settled(&members[0], "slow").await;
-    let all_vote = async |at: &Member| {
+    let all_vote = async |at: &Broker| {
         let quorum = async || at.quorum().await;
         until_seen("three vote on metadata", quorum, |(v, _)| *v == [1, 2, 3]).await;
     };
@@ -147,7 +147,7 @@ async fn a_replaced_disk_votes_on_metadata_before_it_has_its_partitions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_old_goes_although_nobody_writes_any_more() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     let configs = [("segment.bytes", "16384"), ("retention.ms", "15000")];
     members[0].create_with("old", &[&[1, 2, 3]], &configs).await;
     let brokers: Vec<SocketAddr> = members.iter().map(|m| m.kafka).collect();
@@ -160,7 +160,7 @@ async fn what_is_old_goes_although_nobody_writes_any_more() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_comes_back_with_an_empty_disk_is_healed() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0]
         .create("healed", &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]])
         .await;

@@ -1,9 +1,8 @@
 //! Partitions that have lost their majority, and an operator who has them go on with what one replica has.
 
-use crate::common::members::{Member, until_seen};
 use crate::common::traffic::{client, consume_all, produce_all};
 use crate::common::transactional::committed;
-use crate::common::{PATIENCE, metric};
+use crate::common::{Broker, PATIENCE, metric, until_seen};
 use logd_proto::rpc::admin::*;
 use rdkafka::producer::{BaseRecord, Producer, ThreadedProducer};
 use std::net::SocketAddr;
@@ -18,7 +17,7 @@ const FORCED: &str = "logd_partition_forced_recoveries_total";
 
 /// Four brokers, three of which vote on metadata, and a partition on two of those and the fourth.
 struct Loss {
-    members: Vec<Member>,
+    members: Vec<Broker>,
     /// Its replica goes on.
     survivor: i32,
     /// They go away with what they have.
@@ -29,7 +28,7 @@ struct Loss {
 
 impl Loss {
     async fn prepare(topic: &str) -> Loss {
-        let members = Member::found(4).await;
+        let members = Broker::cluster(4).start().await;
         let (voters, learners) = until_seen(
             "three vote on metadata",
             || members[0].quorum(),
@@ -47,11 +46,11 @@ impl Loss {
         loss
     }
 
-    fn at(&self, node: i32) -> &Member {
+    fn at(&self, node: i32) -> &Broker {
         &self.members[node as usize - 1]
     }
 
-    fn member(&mut self, node: i32) -> &mut Member {
+    fn member(&mut self, node: i32) -> &mut Broker {
         &mut self.members[node as usize - 1]
     }
 
@@ -181,8 +180,7 @@ async fn one_replica_goes_on_and_what_the_others_had_comes_never_back() {
     )
     .await;
     loss.member(survivor).kill();
-    lost.iter()
-        .for_each(|node| loss.member(*node).begin_again());
+    lost.iter().for_each(|node| loss.member(*node).respawn());
     loss.see(&[lost[0], lost[1], bystander]).await;
     lost.iter().for_each(|node| loss.at(*node).wait());
     tokio::time::sleep(TIME_TO_ELECT).await;
@@ -229,7 +227,7 @@ async fn replicas_that_were_only_stopped_for_a_while_are_not_believed_either() {
     loss.member(survivor).kill();
     produce_all(&loss.all(), "stopped", 100..150);
     lost.iter().for_each(|node| loss.at(*node).signal("STOP"));
-    loss.member(survivor).begin_again();
+    loss.member(survivor).respawn();
     loss.see(&[survivor, bystander]).await;
     let recovered = async || loss.recover("stopped", false).await.map(|r| r.led).ok();
     until_seen("it is recovered", recovered, Option::is_some).await;

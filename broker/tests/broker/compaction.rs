@@ -1,8 +1,7 @@
 //! Compacted topics on real broker processes, through a real client: what a reader from the start gets, after
 //! a kill too, and on a replica that was filled from a compacted log.
 
-use crate::common::members::{Member, until, until_seen};
-use crate::common::{Broker, PATIENCE, metric, requests};
+use crate::common::{Broker, PATIENCE, metric, requests, until, until_seen};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::message::Message;
 use rdkafka::producer::{BaseRecord, Producer, ThreadedProducer};
@@ -208,7 +207,7 @@ async fn committed_offsets_are_compacted_and_a_group_goes_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_is_filled_from_a_compacted_log_holds_the_same() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     let all: Vec<SocketAddr> = members.iter().map(|m| m.kafka).collect();
     let at = all
         .iter()
@@ -224,7 +223,7 @@ async fn a_replica_that_is_filled_from_a_compacted_log_holds_the_same() {
     assert_eq!(members[0].reassign("table", 0, Some(&[2])).await, 0);
     let looked = async || {
         (
-            members[0].moving().await,
+            members[0].reassignments().await,
             members[0].describe("table").await,
         )
     };
@@ -249,7 +248,7 @@ async fn a_replica_that_is_filled_from_a_compacted_log_holds_the_same() {
 }
 
 /// Waits until all three are in sync.
-async fn whole(asked: &Member) {
+async fn whole(asked: &Broker) {
     let look = || asked.describe("table");
     until_seen("all are in sync", look, |all| {
         all.iter().all(|p| p.leader > 0 && p.in_sync == [1, 2, 3])
@@ -259,7 +258,7 @@ async fn whole(asked: &Member) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kills_an_absence_and_a_wiped_disk_lose_no_key_of_a_compacted_log() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     let all: Vec<String> = members.iter().map(|m| m.kafka.to_string()).collect();
     let at = all.join(",");
     members[0]

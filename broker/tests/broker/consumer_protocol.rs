@@ -1,9 +1,8 @@
 //! The consumer group protocol (KIP-848) on the wire: versions, errors, settings, ACLs and the feature level.
 
-use crate::common::Broker;
 use crate::common::access::*;
-use crate::common::members::until_seen;
 use crate::common::requests::*;
+use crate::common::{Broker, until_seen};
 use logd::access::{Kind, Operation};
 use logd_proto::messages::*;
 use logd_proto::{ErrorCode, message};

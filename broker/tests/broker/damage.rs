@@ -1,8 +1,8 @@
 //! Damaged files of a broker that has others.
 
-use crate::common::members::{Member, until, until_seen};
 use crate::common::requests::{ask, batch_of, fetch, now_ms, produce, produced};
 use crate::common::traffic::produce_all;
+use crate::common::{Broker, until, until_seen};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
@@ -10,7 +10,7 @@ const BATCH_BYTES: usize = 600_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_log_takes_nothing_any_more_gives_way_and_gets_its_replica_again() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     let small = [("segment.bytes", "1048576")];
     members[0].create_with("t", &[&[1, 2, 3]], &small).await;
     let mut socket = members[0].connect().await;
@@ -30,7 +30,7 @@ async fn a_leader_whose_log_takes_nothing_any_more_gives_way_and_gets_its_replic
     let written = file.write_all_at(b"y", BATCH_BYTES as u64 / 2);
     written.expect("written");
     // Nobody is to find it before the broker leads again.
-    members[0].set(&[("LOGD_STORAGE__SCRUB_BYTES_PER_SECOND", "0")]);
+    members[0].set_all(&[("LOGD_STORAGE__SCRUB_BYTES_PER_SECOND", "0")]);
     members[0].restart();
     let look = async || members[1].describe("t").await.remove(0);
     until_seen("it is back", look, |t| t.is_whole()).await;

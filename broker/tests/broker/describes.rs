@@ -1,8 +1,7 @@
 //! What tools show of topics, disks and producers.
 
-use crate::common::Broker;
-use crate::common::members::until;
 use crate::common::requests::*;
+use crate::common::{Broker, until};
 use describe_topic_partitions_request::{Cursor, TopicRequest};
 use logd_proto::ErrorCode;
 use logd_proto::message;

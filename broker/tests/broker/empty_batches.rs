@@ -1,8 +1,8 @@
 //! Compaction leaves batches without records, which Fetch hides.
 
-use crate::common::members::{Member, place, until_seen};
 use crate::common::partition::{read_all, write};
 use crate::common::requests::{FETCH_VERSION, ask_with_client_id, fetch, now_ms};
+use crate::common::{Broker, free_addresses, until_seen};
 use bytes::Bytes;
 use logd_proto::record_batch::{BatchBuilder, BatchHeader};
 
@@ -15,7 +15,7 @@ fn update(mut batch: BatchBuilder, key: &str, value_bytes: usize) -> Bytes {
 }
 
 /// The base offset and record count of each batch.
-async fn layout(broker: &Member, max_bytes: i32) -> Vec<(i64, i32)> {
+async fn layout(broker: &Broker, max_bytes: i32) -> Vec<(i64, i32)> {
     let batches = read_all(broker, "t", max_bytes).await.into_iter();
     batches
         .map(|(header, ..)| (header.base_offset, header.record_count))
@@ -28,7 +28,7 @@ async fn emptied_batches_are_not_fetched_but_still_identify_retries() {
         ("LOGD_STORAGE__COMPACTION_CHECK_INTERVAL_MS", "200"),
         ("LOGD_STORAGE__CHECKPOINT_INTERVAL_MS", "500"),
     ];
-    let mut broker = Member::begin_set(place(), "", "", &settings);
+    let mut broker = Broker::spawn_with(free_addresses(), "", &settings);
     broker.wait();
     let config = [("cleanup.policy", "compact"), ("segment.bytes", "16384")];
     broker.create_with("t", &[&[1]], &config).await;

@@ -3,8 +3,7 @@
 //! A process has the build that it is, so these brokers are parts of one that come to their cluster as a process
 //! does. Each has a runtime of its own: when it stops, everything of it is gone at once.
 
-use crate::common::members::{place, until};
-use crate::common::{PATIENCE, grpc};
+use crate::common::{PATIENCE, free_addresses, grpc, until};
 use futures_util::future::BoxFuture;
 use logd::cluster::{
     self, Answer, BUILD, BrokerContext, BrokerIdentity, BrokerLoad, BrokerSpec, Cluster,
@@ -44,7 +43,7 @@ struct Home {
 impl Home {
     fn new() -> Self {
         let data = tempfile::tempdir().expect("a folder");
-        let [_, _, rpc] = place();
+        let [_, _, rpc] = free_addresses();
         Self { data, rpc }
     }
 }

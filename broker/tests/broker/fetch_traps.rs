@@ -1,9 +1,8 @@
 //! What re-implementations of Fetch and its relatives get wrong, asked of a real broker. The numbers are
 //! those of the table in `trap_table.rs`.
 
-use crate::common::members::{Member, until_seen};
 use crate::common::requests::*;
-use crate::common::{Broker, PATIENCE, delayed_fetch};
+use crate::common::{Broker, PATIENCE, delayed_fetch, until_seen};
 use bytes::Bytes;
 use logd_proto::messages::*;
 use logd_proto::record_batch::BatchBuilder;
@@ -338,7 +337,7 @@ async fn trap_14_a_leader_epoch_of_the_past_is_fenced_and_one_of_the_future_unkn
 
 #[tokio::test(flavor = "multi_thread")]
 async fn trap_14_whoever_asks_a_broker_that_does_not_lead_is_told_who_does_and_where() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     members[0].create(TOPIC, &[&[1, 2, 3]]).await;
     until_seen(
         "the first leads, and all keep up",

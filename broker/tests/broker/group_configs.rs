@@ -1,8 +1,7 @@
 //! Configurations of groups (KIP-848's, which have no effect on classic members), set and shown with Kafka's calls.
 
-use crate::common::Broker;
-use crate::common::members::{Member, until_seen};
 use crate::common::requests::*;
+use crate::common::{Broker, until_seen};
 use logd_proto::message;
 use logd_proto::messages::*;
 use logd_proto::{ErrorCode, StrBytes};
@@ -212,7 +211,7 @@ async fn the_older_call_replaces_what_was_set() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_one_broker_was_told_all_of_them_show_and_those_that_were_away() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[2].kill();
     let mut first = TcpStream::connect(members[0].kafka).await.expect("accepts");
     let mut second = TcpStream::connect(members[1].kafka).await.expect("accepts");

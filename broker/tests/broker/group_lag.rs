@@ -1,8 +1,7 @@
 //! Consumer lag in seconds and records deleted unread, where the coordinator has no replica of the partition.
 
-use crate::common::members::{Member, until_seen};
-use crate::common::metric;
 use crate::common::requests::*;
+use crate::common::{Broker, metric, until_seen};
 use logd_client::Client;
 use logd_proto::message;
 use logd_proto::messages::offset_commit_request::{
@@ -16,7 +15,7 @@ const DAY_MS: i64 = 86_400_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lag_in_seconds_comes_from_each_partitions_leader() {
-    let brokers = Member::found(3).await;
+    let brokers = Broker::cluster(3).start().await;
     brokers[0].create("t", &[&[1], &[2], &[3]]).await;
     let mut batch = BatchBuilder::new().compression(Compression::Lz4);
     for days in [4, 3, 2, 1] {

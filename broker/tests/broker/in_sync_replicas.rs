@@ -1,8 +1,7 @@
 //! `min.insync.replicas` above a majority, and above the number of replicas: only who waits for all replicas is told.
 
-use crate::common::Broker;
-use crate::common::members::{Member, until_seen};
 use crate::common::requests::*;
+use crate::common::{Broker, until_seen};
 use logd_proto::ErrorCode;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -40,7 +39,7 @@ async fn min_insync_replicas_is_capped_at_the_replication_factor() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cap_rises_when_added_replicas_have_caught_up() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     let wanted = [("min.insync.replicas", "5")];
     members[0].create_with("orders", &[&[1]], &wanted).await;
     let mut socket = members[0].connect().await;
@@ -51,14 +50,19 @@ async fn the_cap_rises_when_added_replicas_have_caught_up() {
     until_seen("the reassignment is accepted", reassign, |code| *code == 0).await;
     until_seen(
         "it is in progress",
-        || members[0].moving(),
+        || members[0].reassignments(),
         |all| all.len() == 1,
     )
     .await;
     assert_eq!(produce_with(&mut socket, ALL).await, 0);
 
     members[2].restart();
-    until_seen("it has finished", || members[0].moving(), Vec::is_empty).await;
+    until_seen(
+        "it has finished",
+        || members[0].reassignments(),
+        Vec::is_empty,
+    )
+    .await;
     let answered = async || produce_with(&mut members[0].connect().await, ALL).await;
     until_seen("three replicas suffice", answered, |code| *code == 0).await;
 
@@ -73,7 +77,7 @@ async fn the_cap_rises_when_added_replicas_have_caught_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_of_three_hold_what_all_is_answered_for_and_two_do_as_soon_as_that_is_enough() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     let wanted = [("min.insync.replicas", "3")];
     members[0]
         .create_with("orders", &[&[1, 2, 3]], &wanted)

@@ -1,8 +1,7 @@
 //! Settings under Kafka's names that the cluster's size or feature level bears on.
 
-use crate::common::Broker;
-use crate::common::members::{Member, place};
 use crate::common::requests::*;
+use crate::common::{Broker, free_addresses};
 use logd_proto::ErrorCode;
 use logd_proto::message;
 use logd_proto::messages::*;
@@ -102,9 +101,9 @@ async fn internal_topics_keep_kafkas_three_replicas_under_a_lower_default() {
         ("LOGD_COMPAT__KAFKA_ENVIRONMENT", "true".to_owned()),
         ("KAFKA_DEFAULT_REPLICATION_FACTOR", "1".to_owned()),
     ];
-    let places = [place(), place(), place()];
+    let places = [free_addresses(), free_addresses(), free_addresses()];
     let seeds = places.map(|[.., rpc]| rpc.to_string()).join(",");
-    let members = places.map(|place| Member::begin_set(place, &seeds, "", &variables));
+    let members = places.map(|place| Broker::spawn_with(place, &seeds, &variables));
     for member in &members {
         member.wait();
     }

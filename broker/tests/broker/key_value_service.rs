@@ -1,10 +1,9 @@
 //! A key-value service on the coordinator runtime. This file is all of it: it registers with
 //! unmodified brokers, which give it a topic, replication, failover and routing.
 
-use crate::common::PATIENCE;
-use crate::common::members::{Place, place, until_seen};
 use crate::common::requests::ask;
 use crate::common::scale::SMALL_BROKER;
+use crate::common::{Addresses, PATIENCE, free_addresses, until_seen};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use logd::cluster::BUILD;
@@ -151,7 +150,7 @@ pub async fn call(
 }
 
 pub fn broker_configs(count: usize, data: &Path, more: &[(&'static str, String)]) -> Vec<Config> {
-    let places: Vec<Place> = (0..count).map(|_| place()).collect();
+    let places: Vec<Addresses> = (0..count).map(|_| free_addresses()).collect();
     let seeds: Vec<String> = places.iter().map(|[.., rpc]| rpc.to_string()).collect();
     let configs = places.iter().map(|[kafka, admin, rpc]| {
         let settings = [

@@ -1,10 +1,9 @@
 //! Records as large as Kafka's largest request lets through, with a stock client: on one broker, and on three, where
 //! what everybody else does goes on beside them.
 
-use crate::common::members::{Member, until_seen};
 use crate::common::scale::scaled;
 use crate::common::traffic::{Producing, consume_all};
-use crate::common::{Broker, PATIENCE};
+use crate::common::{Broker, PATIENCE, until_seen};
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
@@ -100,7 +99,7 @@ async fn at_scale_the_largest_records_come_back_whole_from_one_broker_also_after
 
 #[tokio::test(flavor = "multi_thread")]
 async fn at_scale_the_largest_records_are_replicated_beside_everything_else() {
-    let brokers = Member::found(3).await;
+    let brokers = Broker::cluster(3).start().await;
     let all: Vec<SocketAddr> = brokers.iter().map(|b| b.kafka).collect();
     let large = [("max.message.bytes", ALLOWED)];
     brokers[0].create_with("large", &[&[1, 2]], &large).await;
@@ -110,7 +109,7 @@ async fn at_scale_the_largest_records_are_replicated_beside_everything_else() {
     produce(all[0], "large", &sizes);
     // One that is new gets them too.
     assert_eq!(brokers[0].reassign("large", 0, Some(&[3, 2])).await, 0);
-    let moving = async || brokers[0].moving().await;
+    let moving = async || brokers[0].reassignments().await;
     until_seen("the new replica has them", moving, Vec::is_empty).await;
     expect(all[1], "large", &sizes);
     let sent = beside.end();

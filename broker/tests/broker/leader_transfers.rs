@@ -1,13 +1,13 @@
 //! Leadership transfers that an operator requests, or causes by stopping a broker.
 
-use crate::common::members::{Member, until, until_seen};
+use crate::common::{Broker, until, until_seen};
 use logd_proto::rpc::admin::{ListPartitionsRequest, Partition};
 
 /// A broker learns of a new leader a moment after the election. Until then it must not act on the previous one, or it
 /// would answer that the previous leader "already leads".
 #[tokio::test(flavor = "multi_thread")]
 async fn transfers_in_quick_succession_all_take_effect_through_any_broker() {
-    let members = Member::found(4).await;
+    let members = Broker::cluster(4).start().await;
     // Through a replica that is never the target, a target, and a broker without a replica.
     for (topic, member) in [("a", &members[0]), ("b", &members[1]), ("c", &members[3])] {
         member.create(topic, &[&[1, 2, 3]]).await;
@@ -21,7 +21,7 @@ async fn transfers_in_quick_succession_all_take_effect_through_any_broker() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_stops_transfers_its_partitions_in_replica_order() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     let lists: [&[i32]; 2] = [&[3, 1, 2], &[3, 2, 1]];
     members[0].create("orders", &lists.repeat(4)).await;
     let mut stopping = members.remove(2);

@@ -1,8 +1,8 @@
 //! ListOffsets after leader changes and DeleteRecords.
 
-use crate::common::members::{Member, place};
 use crate::common::partition::{read_all, write};
 use crate::common::requests::{listed, now_ms};
+use crate::common::{Broker, free_addresses};
 use bytes::Bytes;
 use logd_client::Client;
 use logd_proto::record_batch::BatchBuilder;
@@ -11,8 +11,8 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 
-async fn broker_with_topic() -> Member {
-    let broker = Member::begin_with(place(), "", "");
+async fn broker_with_topic() -> Broker {
+    let broker = Broker::spawn(free_addresses(), "");
     broker.wait();
     broker.create("t", &[&[1]]).await;
     broker
@@ -26,7 +26,7 @@ fn batch(timestamps: &[i64]) -> Bytes {
     batch.build().expect("a batch")
 }
 
-async fn trim(broker: &Member, offset: i64) {
+async fn trim(broker: &Broker, offset: i64) {
     let admin = Client::builder([broker.kafka.to_string()]).build().admin();
     admin
         .delete_records("t", &[(0, offset)].into())

@@ -1,7 +1,7 @@
 //! AlterReplicaLogDirs is answered as by a Kafka broker with one log directory.
 
-use crate::common::members::{Member, until_seen};
 use crate::common::requests::ask;
+use crate::common::{Broker, until_seen};
 use logd_proto::api::served::ApiKey;
 use logd_proto::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
@@ -31,7 +31,7 @@ pub async fn alter(socket: &mut TcpStream, path: &str, topic: &str, version: i16
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_local_replica_and_the_brokers_own_directory_are_accepted() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     members[0]
         .create("orders", &[&[1, 2], &[2, 1], &[2, 3]])
         .await;

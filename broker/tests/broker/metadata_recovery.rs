@@ -1,8 +1,8 @@
 //! A cluster that has lost most of the voters on its metadata, and an operator who has it go on with what one of
 //! them has. The lost ones come back all the same.
 
-use crate::common::members::{Member, place, until, until_seen};
 use crate::common::traffic::{consume_all, produce_all};
+use crate::common::{Broker, free_addresses, until, until_seen};
 use logd_proto::rpc::admin::*;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -16,11 +16,11 @@ const TOPIC: &str = "t";
 const TIME_TO_ELECT: Duration = Duration::from_secs(4);
 
 /// Their node ids are one more than their places here.
-struct Brokers(Vec<Member>);
+struct Brokers(Vec<Broker>);
 
 impl Brokers {
     async fn found(count: usize) -> Self {
-        let members = Member::found(count).await;
+        let members = Broker::cluster(count).start().await;
         until_seen(
             "three vote on metadata",
             || members[0].quorum(),
@@ -40,15 +40,15 @@ impl Brokers {
 
     /// Together: none of them waits for another one to serve.
     fn restart(&mut self, nodes: &[i32]) {
-        nodes.iter().for_each(|n| self.member(*n).begin_again());
+        nodes.iter().for_each(|n| self.member(*n).respawn());
         nodes.iter().for_each(|n| self.at(*n).wait());
     }
 
-    fn at(&self, node: i32) -> &Member {
+    fn at(&self, node: i32) -> &Broker {
         &self.0[node as usize - 1]
     }
 
-    fn member(&mut self, node: i32) -> &mut Member {
+    fn member(&mut self, node: i32) -> &mut Broker {
         &mut self.0[node as usize - 1]
     }
 
@@ -118,7 +118,7 @@ impl Brokers {
     fn follows(&mut self, node: i32) {
         let generation = "\"generation\": 1";
         until("it begins again", || {
-            self.at(node).card().contains(generation)
+            self.at(node).membership_file().contains(generation)
         });
         self.at(node).wait();
         assert!(self.member(node).is_running());
@@ -177,7 +177,7 @@ async fn two_of_three_are_lost_and_the_third_goes_on() {
 
     ended(&brokers.at(3).recover_metadata(true), 1, &["still running"]);
     brokers.kill(&[3]);
-    let card = brokers.at(3).card();
+    let card = brokers.at(3).membership_file();
     let others = [1, 2].map(|node| brokers.at(node).rpc.to_string());
     let refused = brokers.at(3).recover_metadata(true);
     ended(&refused, 1, &["nothing was changed"]);
@@ -192,10 +192,10 @@ async fn two_of_three_are_lost_and_the_third_goes_on() {
     let names = ["last entry: term", "unreachable:", "--accept-data-loss"];
     ended(&shown, 2, &names);
     ended(&shown, 2, &[&others[0], &others[1], "broker 3"]);
-    assert_eq!(brokers.at(3).card(), card, "it is only shown");
-    brokers.at(3).put_card(&interrupted(&card));
+    assert_eq!(brokers.at(3).membership_file(), card, "it is only shown");
+    brokers.at(3).write_membership_file(&interrupted(&card));
     let member = brokers.member(3);
-    member.begin_again();
+    member.respawn();
     until("it does not start", || !member.is_running());
     ended(&brokers.at(3).recover_metadata(true), 0, &["generation 1"]);
     let again = brokers.at(3).recover_metadata(true);
@@ -210,7 +210,7 @@ async fn two_of_three_are_lost_and_the_third_goes_on() {
     produce_all(&survivor, TOPIC, 200..300);
     brokers.at(3).create("later", &[&[3]]).await;
 
-    let fourth = Member::start(place(), &[brokers.at(3).rpc]);
+    let fourth = Broker::join(free_addresses(), &[brokers.at(3).rpc]);
     brokers.0.push(fourth);
     until_seen(
         "an empty broker is taken in",
@@ -227,7 +227,12 @@ async fn two_of_three_are_lost_and_the_third_goes_on() {
         |nodes| *nodes == [1, 2, 3, 4],
     )
     .await;
-    assert!(brokers.at(1).card().contains("\"generation\": 1"));
+    assert!(
+        brokers
+            .at(1)
+            .membership_file()
+            .contains("\"generation\": 1")
+    );
     brokers.voters(1, 3).await;
     brokers.heal(1).await;
     produce_all(&brokers.all(), TOPIC, 300..320);

@@ -1,8 +1,7 @@
 //! The object store on in-process clusters, without the S3 protocol.
 
-use crate::common::PATIENCE;
-use crate::common::members::until_seen;
 use crate::common::requests::ask;
+use crate::common::{PATIENCE, until_seen};
 use crate::key_value_service::broker_configs;
 use bytes::Bytes;
 use futures_util::future::join_all;

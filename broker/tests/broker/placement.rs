@@ -1,8 +1,7 @@
 //! Operations that are refused or wait for a stated reason, and the controller's repairs of replica placement.
 
-use crate::common::members::{Member, place, until, until_seen};
-use crate::common::metric;
 use crate::common::requests::ask;
+use crate::common::{Broker, free_addresses, metric, until, until_seen};
 use logd_proto::messages::{CreateTopicsRequest, create_topics_request};
 use logd_proto::rpc::admin::*;
 use logd_proto::{ErrorCode, message};
@@ -12,13 +11,13 @@ const OFFSETS: &str = "__consumer_offsets";
 const LEVEL_MAX: &str = "LOGD_NODE__FEATURE_LEVEL_MAX";
 
 /// Adds one broker for each rack. Repairs start after a second.
-async fn grow(members: &mut Vec<Member>, racks: &[&str], settings: &[(&str, &str)]) {
+async fn grow(members: &mut Vec<Broker>, racks: &[&str], settings: &[(&str, &str)]) {
     let settings = [settings, &[("LOGD_BALANCE__INTERVAL_MS", "1000")]].concat();
     for rack in racks {
         let seeds = members
             .first()
             .map_or(String::new(), |first| first.rpc.to_string());
-        let member = Member::begin_set(place(), &seeds, rack, &settings);
+        let member = Broker::spawn_in_rack(free_addresses(), &seeds, rack, &settings);
         member.wait();
         members.push(member);
     }
@@ -35,7 +34,7 @@ async fn grow(members: &mut Vec<Member>, racks: &[&str], settings: &[(&str, &str
 
 /// Creates a topic of one partition that the broker places. Returns the error code and message.
 async fn create(
-    at: &Member,
+    at: &Broker,
     name: &str,
     replication_factor: i16,
     timeout_ms: i32,
@@ -59,13 +58,13 @@ async fn create(
     )
 }
 
-async fn problems(at: &Member) -> Vec<PlacementProblem> {
+async fn problems(at: &Broker) -> Vec<PlacementProblem> {
     let request = ListPlacementProblemsRequest { local: false };
     let response = at.operator().await.list_placement_problems(request).await;
     response.expect("a response").into_inner().problems
 }
 
-async fn until_reported(at: &Member, text: &str) {
+async fn until_reported(at: &Broker, text: &str) {
     until_seen(
         text,
         || problems(at),
@@ -124,7 +123,7 @@ async fn offsets_are_replicated_when_a_grown_cluster_reaches_the_feature_level()
 
     for member in &mut members {
         member.kill();
-        member.set(&[(LEVEL_MAX, "0")]);
+        member.set_all(&[(LEVEL_MAX, "0")]);
         member.restart();
     }
     let at = &members[1];

@@ -97,7 +97,7 @@ async fn expired_producers_resume_after_restarts_and_new_ones_do_not() {
     broker.kill_and_restart();
     assert_eq!(send(&broker, first, 1).await, RESUMED);
     broker.terminate();
-    broker.start_again();
+    broker.restart();
     assert_eq!(send(&broker, second, 1).await, RESUMED);
     assert_eq!(send(&broker, new, 1).await, GAP);
     assert_eq!(send(&broker, new, 0).await, APPENDED);

@@ -1,9 +1,8 @@
 //! What re-implementations of the protocol get wrong, asked of a running broker. The numbers are those of
 //! `trap_table`; other traps are tests of the part that falls into them.
 
-use crate::common::Broker;
-use crate::common::members::until_seen;
 use crate::common::requests::*;
+use crate::common::{Broker, until_seen};
 use bytes::Bytes;
 use logd_proto::ErrorCode;
 use logd_proto::api::encode_request;

@@ -1,10 +1,9 @@
 //! The PROXY protocol. The proxy is played by connections from 127.0.0.9.
 
 use crate::common::access::{allow, connect_as, create_acls};
-use crate::common::members::until;
 use crate::common::pki::{ADMIN, Pki, connect};
 use crate::common::requests::ask;
-use crate::common::{Broker, PATIENCE};
+use crate::common::{Broker, PATIENCE, until};
 use crate::quota_requests::{CONNECTION, alter, is_served};
 use logd::access::{Kind, Operation};
 use logd_proto::messages::{DescribeClientQuotasRequest, MetadataRequest};

@@ -1,9 +1,8 @@
 //! The quotas on request time, partition mutations and connections: how they are set, stored and enforced.
 
 use crate::common::access::connect_as;
-use crate::common::members::{until, until_seen};
 use crate::common::requests::{SET, alter_or_try, ask, create};
-use crate::common::{Broker, PATIENCE, exchange};
+use crate::common::{Broker, PATIENCE, exchange, until, until_seen};
 use logd_client::{Client, NewTopic};
 use logd_proto::api::encode_request;
 use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};

@@ -1,8 +1,7 @@
 //! Consumers that read from a follower in their own rack (KIP-392), what followers serve, and metadata voters across racks.
 
-use crate::common::members::{Member, place, until, until_seen};
 use crate::common::requests::{ask, fresh_batch, produce, produced};
-use crate::common::{PATIENCE, metric};
+use crate::common::{Broker, PATIENCE, free_addresses, metric, until, until_seen};
 use logd_proto::messages::*;
 use logd_proto::{ErrorCode, message};
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -16,8 +15,8 @@ const FOLLOWER_BYTES: &str = "logd_kafka_follower_bytes_total";
 const SENT_NEARER: &str = "logd_kafka_fetches_sent_nearer_total";
 
 /// Three brokers in three racks, and a topic that the first one leads; all of its replicas keep up.
-async fn three_racks() -> Vec<Member> {
-    let members = Member::found_in(&["a", "b", "c"]).await;
+async fn three_racks() -> Vec<Broker> {
+    let members = Broker::cluster(3).racks(&["a", "b", "c"]).start().await;
     members[0].create(TOPIC, &[&[1, 2, 3]]).await;
     until_seen(
         "the first leads, and all keep up",
@@ -28,7 +27,7 @@ async fn three_racks() -> Vec<Member> {
     members
 }
 
-fn config(members: &[Member]) -> ClientConfig {
+fn config(members: &[Broker]) -> ClientConfig {
     let brokers: Vec<_> = members.iter().map(|m| m.kafka.to_string()).collect();
     let mut config = ClientConfig::new();
     config
@@ -38,7 +37,7 @@ fn config(members: &[Member]) -> ClientConfig {
     config
 }
 
-fn write(members: &[Member], numbers: std::ops::Range<usize>) {
+fn write(members: &[Broker], numbers: std::ops::Range<usize>) {
     let producer: ThreadedProducer<_> = config(members).create().expect("a producer");
     for number in numbers {
         let value = number.to_string();
@@ -100,7 +99,7 @@ async fn a_consumer_reads_from_the_follower_in_its_rack_and_from_the_leader_when
 
 /// A fetch of one partition as a consumer in `rack` sends it.
 async fn fetch_at(
-    at: &Member,
+    at: &Broker,
     rack: &str,
     offset: i64,
     epoch: i32,
@@ -220,11 +219,12 @@ async fn nobody_is_sent_to_a_follower_that_died_and_one_without_a_leader_sends_t
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metadata_survives_the_loss_of_the_rack_that_founded_the_cluster() {
-    let mut members = Member::found_in(&["a", "a", "b"]).await;
-    members.push(Member::begin_with(
-        place(),
+    let mut members = Broker::cluster(3).racks(&["a", "a", "b"]).start().await;
+    members.push(Broker::spawn_in_rack::<&str>(
+        free_addresses(),
         &members[0].rpc.to_string(),
         "c",
+        &[],
     ));
     members[3].wait();
     for member in &members {

@@ -1,8 +1,7 @@
 //! `resources.file` is applied once per cluster, also across crashes; `resources.create_topics` at every start.
 
-use crate::common::members::{Member, place, until, until_seen};
 use crate::common::requests::described;
-use crate::common::{Broker, LOG, PATIENCE};
+use crate::common::{Broker, LOG, PATIENCE, free_addresses, until, until_seen};
 use logd_client::{Admin, Client};
 use std::net::SocketAddr;
 use std::process::Command;
@@ -62,12 +61,12 @@ async fn three_brokers_finish_the_file_after_a_crash_and_never_repeat_it() {
         file += &format!("[[topics]]\nname = 't{n}'\nreplication_factor = 3\n");
     }
     let fixture = Fixture::new(&file);
-    let places = [place(), place(), place()];
+    let places = [free_addresses(), free_addresses(), free_addresses()];
     let seeds = places.map(|place| place[2].to_string()).join(",");
-    let mut brokers = places.map(|at| Member::begin_set(at, &seeds, "", &fixture.environment()));
+    let mut brokers = places.map(|at| Broker::spawn_with(at, &seeds, &fixture.environment()));
     fixture.until_logged("topic created", 1);
-    brokers.iter_mut().for_each(Member::kill);
-    brokers.iter_mut().for_each(Member::begin_again);
+    brokers.iter_mut().for_each(Broker::kill);
+    brokers.iter_mut().for_each(Broker::respawn);
     for broker in &brokers {
         broker.wait();
         let is_ready = || {

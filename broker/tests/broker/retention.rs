@@ -2,8 +2,7 @@
 //!
 //! Not here: which segments go (storage's `retention`), how old one without times is (storage's `age`).
 
-use crate::common::members::until_seen;
-use crate::common::{Broker, requests};
+use crate::common::{Broker, requests, until_seen};
 
 const EARLIEST: i64 = -2;
 

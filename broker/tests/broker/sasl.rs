@@ -1,8 +1,7 @@
 //! First users, PLAIN and OAUTHBEARER, with broker processes and logd's client.
 
-use crate::common::members::{Member, place, until, until_seen};
 use crate::common::pki::Pki;
-use crate::common::{LOG, PATIENCE};
+use crate::common::{Broker, LOG, PATIENCE, free_addresses, until, until_seen};
 use crate::secure_cluster::seeds;
 use axum::http::StatusCode;
 use base64::Engine as _;
@@ -33,7 +32,7 @@ fn write_first_users(pki: &Pki, more: &str) {
     std::fs::write(pki.path("first"), format!("admin:{PASSWORD}\n{more}")).expect("written");
 }
 
-fn client(member: &Member, login: Login) -> ClientBuilder {
+fn client(member: &Broker, login: Login) -> ClientBuilder {
     let client = Client::builder([member.kafka.to_string()]);
     let client = client.retry(RetryPolicy::until(PATIENCE));
     client.login(login.cleartext_without_tls(true))
@@ -48,10 +47,13 @@ async fn failure(client: ClientBuilder) -> LoginError {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_brokers_create_the_first_users_once_and_a_deleted_one_stays_deleted() {
-    let (pki, places) = (Pki::new(), [place(), place(), place()]);
+    let (pki, places) = (
+        Pki::new(),
+        [free_addresses(), free_addresses(), free_addresses()],
+    );
     write_first_users(&pki, "ann:hers");
     let settings = settings(&pki, "SCRAM-SHA-256,PLAIN");
-    let mut members = places.map(|at| Member::begin_set(at, &seeds(&places), "", &settings));
+    let mut members = places.map(|at| Broker::spawn_with(at, &seeds(&places), &settings));
     for member in &members {
         member.wait();
         for login in [Login::new("ann", "hers"), Login::plain("ann", "hers")] {
@@ -76,7 +78,7 @@ async fn three_brokers_create_the_first_users_once_and_a_deleted_one_stays_delet
 #[tokio::test(flavor = "multi_thread")]
 async fn a_founder_that_ends_before_creating_the_first_users_does_so_at_its_next_start() {
     let pki = Pki::new();
-    let mut member = Member::begin_set(place(), "", "", &settings(&pki, "PLAIN"));
+    let mut member = Broker::spawn_with(free_addresses(), "", &settings(&pki, "PLAIN"));
     until("the start fails without the file", || !member.is_running());
     assert!(pki.was_said("cluster bootstrapped") && pki.was_said("auth.first_user_file"));
     write_first_users(&pki, "");
@@ -106,7 +108,7 @@ async fn at_level_9_plain_is_not_stored_and_a_cluster_in_use_takes_no_first_user
         ("LOGD_AUTH__SUPER_USERS", "User:ANONYMOUS".into()),
         ("LOGD_NODE__FEATURE_LEVEL_MAX", "9".into()),
     ]);
-    let mut member = Member::begin_set(place(), "", "", &settings);
+    let mut member = Broker::spawn_with(free_addresses(), "", &settings);
     member.wait();
     let admin = crate::secure_cluster::client(&[member.kafka], None).admin();
     let plain = BTreeMap::from([("auth.mechanisms".to_owned(), Some("PLAIN".to_owned()))]);
@@ -118,7 +120,7 @@ async fn at_level_9_plain_is_not_stored_and_a_cluster_in_use_takes_no_first_user
 
     write_first_users(&pki, "");
     let first = pki.path("first").display().to_string();
-    member.set(&[
+    member.set_all(&[
         ("LOGD_NODE__FEATURE_LEVEL_MAX", "0"),
         ("LOGD_AUTH__FIRST_USER_FILE", &first),
     ]);
@@ -180,7 +182,7 @@ async fn tokens_work_over_tls_across_an_outage_of_the_provider_and_are_renewed()
         ("LOGD_OAUTH__AUDIENCE", "kafka".into()),
         ("LOGD_OAUTH__SUBJECT_CLAIM", "name".into()),
     ]);
-    let member = Member::begin_set(place(), "", "", &settings);
+    let member = Broker::spawn_with(free_addresses(), "", &settings);
     member.wait();
     pki.until_said("HTTP 503");
     publish.send_replace(Some(1));

@@ -1,10 +1,9 @@
 //! Brokers that know each other by certificates, operators at the same port, and an open cluster that is closed while it
 //! is in use.
 
-use crate::common::members::{Member, Place, place, until_seen};
 use crate::common::pki::{ADMIN, Pki, connect, tls};
 use crate::common::requests::{SET, alter_or_try};
-use crate::common::{PATIENCE, grpc};
+use crate::common::{Addresses, Broker, PATIENCE, free_addresses, grpc, until_seen};
 use crate::secure_files::is_served;
 use hyper_util::rt::TokioIo;
 use logd_client::{
@@ -24,7 +23,7 @@ use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Uri};
 use tonic::{Code, Status};
 
-pub fn seeds(places: &[Place]) -> String {
+pub fn seeds(places: &[Addresses]) -> String {
     let all: Vec<String> = places.iter().map(|p| p[2].to_string()).collect();
     all.join(",")
 }
@@ -64,13 +63,13 @@ pub fn code<T>(answer: Result<T, Status>) -> Code {
 }
 
 /// Three brokers that found a closed cluster.
-pub async fn closed(pki: &Pki, places: &[Place]) -> Vec<Member> {
+pub async fn closed(pki: &Pki, places: &[Addresses]) -> Vec<Broker> {
     let mut members = Vec::new();
     for (place, number) in places.iter().zip(1..) {
         let settings = pki.closed(&pki.broker(&format!("kafka-{number}")));
-        members.push(Member::begin_set(*place, &seeds(places), "", &settings));
+        members.push(Broker::spawn_with(*place, &seeds(places), &settings));
     }
-    members.iter().for_each(Member::wait);
+    members.iter().for_each(Broker::wait);
     let admin = client(&[places[0][0]], Some(&pki.user(ADMIN))).admin();
     let look = async || {
         let cluster = admin.describe_cluster().await.ok()?;
@@ -84,7 +83,7 @@ pub async fn closed(pki: &Pki, places: &[Place]) -> Vec<Member> {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_brokers_join_and_only_who_may_operates() {
     let pki = Pki::new();
-    let places = [place(), place(), place()];
+    let places = [free_addresses(), free_addresses(), free_addresses()];
     let _members = closed(&pki, &places).await;
     let (admin, rpc) = (pki.user(ADMIN), places[0][2]);
 
@@ -95,7 +94,7 @@ async fn only_brokers_join_and_only_who_may_operates() {
     ];
     let mut settings = pki.closed(&pki.issue("eve", "eve", &names));
     settings.push(("LOGD_RPC__PEERS", "uri:logd://broker/*,dns:eve".into()));
-    let _eve = Member::begin_set(place(), &seeds(&places), "", &settings);
+    let _eve = Broker::spawn_with(free_addresses(), &seeds(&places), &settings);
     pki.until_said("your certificate is not a broker's");
     let asked = client(&[places[0][0]], Some(&admin)).admin();
     let brokers = asked.describe_cluster().await.expect("an answer").brokers;
@@ -146,7 +145,7 @@ async fn only_brokers_join_and_only_who_may_operates() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_is_known_by_its_certificate_and_all_answer_for_one() {
     let pki = Pki::new();
-    let places = [place(), place(), place()];
+    let places = [free_addresses(), free_addresses(), free_addresses()];
     let mut members = closed(&pki, &places).await;
     let mut admin = operator(&pki.user(ADMIN), places[0][2]).await;
     let look = async || {
@@ -172,8 +171,8 @@ async fn a_broker_is_known_by_its_certificate_and_all_answer_for_one() {
     // Whoever has the key of one broker cannot be another.
     let stolen = pki.broker("kafka-2");
     members[2].kill();
-    members[2].set(&pki.closed(&stolen));
-    members[2].begin_again();
+    members[2].set_all(&pki.closed(&stolen));
+    members[2].respawn();
     pki.until_said("is bound to logd://broker/kafka-3");
     let third = cluster.brokers.iter().find(|broker| {
         let (_, port) = broker.rpc_address.rsplit_once(':').expect("a port");
@@ -257,10 +256,10 @@ async fn read_all(client: &Client, count: usize) -> Vec<usize> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_came_without_tls_is_heard_no_more_when_it_is_on() {
-    let (pki, place) = (Pki::new(), place());
+    let (pki, place) = (Pki::new(), free_addresses());
     let mut settings = pki.closed(&pki.broker("kafka-1"));
     settings.push(("LOGD_RPC__TLS", "optional".into()));
-    let member = Member::begin_set(place, "", "", &settings);
+    let member = Broker::spawn_with(place, "", &settings);
     member.wait();
     // One connection: who ends it gets no other.
     let socket = Arc::new(Mutex::new(Some(TcpStream::connect(place[2]).await)));
@@ -285,7 +284,7 @@ async fn who_came_without_tls_is_heard_no_more_when_it_is_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_cluster_is_closed_while_a_producer_works() {
     let pki = Pki::new();
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     let kafka: Vec<SocketAddr> = members.iter().map(|m| m.kafka).collect();
     let (old, admin) = (client(&kafka, None), pki.user(ADMIN));
     let orders = NewTopic::new("orders").partitions(1).replicas(3);
@@ -302,8 +301,8 @@ async fn an_open_cluster_is_closed_while_a_producer_works() {
                 assert!(why.contains("over TLS"), "{mode}: {why}");
             }
         }
-        member.set(&pki.closed(&pki.broker(&format!("kafka-{number}"))));
-        member.set(&[
+        member.set_all(&pki.closed(&pki.broker(&format!("kafka-{number}"))));
+        member.set_all(&[
             ("LOGD_TLS__MODE", "optional"),
             ("LOGD_RPC__TLS", "optional"),
             ("LOGD_AUTH__MECHANISMS", "SCRAM-SHA-512,SCRAM-SHA-256"),
@@ -349,7 +348,7 @@ async fn stricter_settings_end_open_connections_and_those_that_have_sent_nothing
     let mut settings = pki.closed(&pki.broker("kafka-1"));
     settings.push(("LOGD_TLS__MODE", "optional".into()));
     settings.push(("LOGD_AUTH__REQUIRED", "false".into()));
-    let broker = Member::begin_set(place(), "", "", &settings);
+    let broker = Broker::spawn_with(free_addresses(), "", &settings);
     broker.wait();
     let admin = pki.user(ADMIN);
     let mut silent = broker.connect().await;

@@ -1,9 +1,8 @@
 //! Traps of certificates and keys in files, which others write at any time and in any order.
 
 use crate::common::der::{content, parts};
-use crate::common::members::until_seen;
 use crate::common::pki::{ADMIN, Pki, connect, tls};
-use crate::common::{Broker, PATIENCE, exchange};
+use crate::common::{Broker, PATIENCE, exchange, until_seen};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use logd_proto::api::encode_request;

@@ -1,8 +1,7 @@
 //! Kafka listeners with their own certificate and CA, and PKCS#12 files on every port.
 
-use crate::common::PATIENCE;
-use crate::common::members::until_seen;
 use crate::common::pki::{Pki, tls};
+use crate::common::{PATIENCE, until_seen};
 use crate::secure_files::is_served;
 use logd::config::start::{Config, RawConfig};
 use logd::node::{Node, check_certificates};

@@ -1,7 +1,7 @@
 //! Certificates that other brokers would refuse: in `config check`, at the start, and on reload.
 
-use crate::common::members::{Member, place, until};
 use crate::common::pki::{ADMIN, Pki, about, connect};
+use crate::common::{Broker, free_addresses, until};
 use crate::secure_cluster::{closed, seeds};
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, SanType, date_time_ymd};
@@ -82,7 +82,10 @@ fn a_defect_stops_a_broker_with_peers_and_is_a_warning_for_a_lone_one() {
         ),
     ];
     for (change, message) in defects {
-        let (pki, places) = (Pki::new(), [place(), place(), place()]);
+        let (pki, places) = (
+            Pki::new(),
+            [free_addresses(), free_addresses(), free_addresses()],
+        );
         let (settings, seeds) = (settings(&pki, change), seeds(&places));
         for (flags, passes) in [
             (&[][..], true),
@@ -95,12 +98,12 @@ fn a_defect_stops_a_broker_with_peers_and_is_a_warning_for_a_lone_one() {
                 "{flags:?}, {message}: {output}"
             );
         }
-        let mut member = Member::begin_set(places[0], &seeds, "", &settings);
+        let mut member = Broker::spawn_with(places[0], &seeds, &settings);
         until("the broker exits", || !member.is_running());
         pki.until_said(message);
 
         fs::write(pki.log(), "").expect("an empty log");
-        let lone = Member::begin_set(places[0], "", "", &settings);
+        let lone = Broker::spawn_with(places[0], "", &settings);
         lone.wait();
         pki.until_said(message);
     }
@@ -108,7 +111,10 @@ fn a_defect_stops_a_broker_with_peers_and_is_a_warning_for_a_lone_one() {
 
 #[test]
 fn config_check_passes_settings_that_may_work() {
-    let (pki, seeds) = (Pki::new(), seeds(&[place(), place(), place()]));
+    let (pki, seeds) = (
+        Pki::new(),
+        seeds(&[free_addresses(), free_addresses(), free_addresses()]),
+    );
     let output = |settings: &[_]| {
         let (passed, output) = config_check(settings, &["--seed", &seeds]);
         assert!(passed, "{output}");
@@ -129,11 +135,14 @@ fn config_check_passes_settings_that_may_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reload_keeps_the_certificate_that_peers_accept() {
-    let (pki, places) = (Pki::new(), [place(), place(), place()]);
+    let (pki, places) = (
+        Pki::new(),
+        [free_addresses(), free_addresses(), free_addresses()],
+    );
     let members = closed(&pki, &places).await;
     let peer = format!(":{}", members[1].rpc.port());
     until("the membership file lists a peer", || {
-        members[0].card().contains(&peer)
+        members[0].membership_file().contains(&peer)
     });
     let presented = async || {
         let socket = connect(&pki.user(ADMIN), members[0].kafka).await;

@@ -1,8 +1,8 @@
 //! A certificate whose subject has two spellings: Kafka's, and that of logd up to 7423c59.
 
-use crate::common::members::{Member, place};
 use crate::common::pki::{ADMIN, Pki, about, connect};
 use crate::common::requests::{create, fresh_batch, produce, produced};
+use crate::common::{Broker, free_addresses};
 use crate::secure_cluster::{client, code, operator, set};
 use logd_client::{Acl, Operation, ResourceKind};
 use logd_proto::ErrorCode;
@@ -24,7 +24,7 @@ fn t61_user(pki: &Pki) -> PathBuf {
 #[tokio::test]
 async fn acls_match_either_spelling_and_a_deny_wins() {
     let pki = Pki::new();
-    let broker = Member::begin_set(place(), "", "", &pki.closed(&pki.broker("kafka-1")));
+    let broker = Broker::spawn_with(free_addresses(), "", &pki.closed(&pki.broker("kafka-1")));
     broker.wait();
     let admin = pki.user(ADMIN);
     let mut user = connect(&t61_user(&pki), broker.kafka).await;
@@ -59,7 +59,7 @@ async fn super_users_match_either_spelling_on_both_ports() {
         let pki = Pki::new();
         let mut settings = pki.closed(&pki.broker("kafka-1"));
         settings.push(("LOGD_AUTH__SUPER_USERS", spelling.into()));
-        let broker = Member::begin_set(place(), "", "", &settings);
+        let broker = Broker::spawn_with(free_addresses(), "", &settings);
         broker.wait();
         let user = t61_user(&pki);
         set(&user, broker.kafka, "logd.auth.acls", "on")

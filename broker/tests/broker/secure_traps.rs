@@ -2,10 +2,9 @@
 //! `secure_files`.
 
 use crate::common::der::{element, parts};
-use crate::common::members::until_seen;
 use crate::common::pki::{ADMIN, Pki, about, connect};
 use crate::common::requests::*;
-use crate::common::{Broker, LOG, exchange};
+use crate::common::{Broker, LOG, exchange, until_seen};
 use logd_proto::api::{decode_response, encode_request};
 use logd_proto::message;
 use logd_proto::messages::*;

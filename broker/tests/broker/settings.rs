@@ -1,8 +1,7 @@
 //! Settings of brokers that change while they run, set with Kafka's calls.
 
-use crate::common::Broker;
-use crate::common::members::{Member, until_seen};
 use crate::common::requests::*;
+use crate::common::{Broker, until_seen};
 use describe_configs_response::DescribeConfigsResourceResult;
 use logd_proto::ErrorCode;
 use logd_proto::api::encode_request;
@@ -350,8 +349,8 @@ async fn each_setting_says_whether_it_needs_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_one_broker_was_told_holds_on_all_of_them_and_on_those_that_were_away() {
-    let mut members = Member::found(3).await;
-    let socket = async |member: &Member| {
+    let mut members = Broker::cluster(3).start().await;
+    let socket = async |member: &Broker| {
         let socket = TcpStream::connect(member.kafka).await;
         socket.expect("it accepts")
     };

@@ -1,9 +1,8 @@
 //! Dynamic configuration stays in force across restarts.
 
-use crate::common::members::{Member, place, until, until_seen};
 use crate::common::pki::{ADMIN, Pki, connect};
 use crate::common::requests::{SET, alter_or_try, ask};
-use crate::common::{Broker, PATIENCE, exchange, grpc};
+use crate::common::{Broker, PATIENCE, exchange, free_addresses, grpc, until, until_seen};
 use crate::secure_cluster::{code, operator, seeds, set};
 use logd::config::live::{Applies, SETTINGS};
 use logd_proto::api::encode_request;
@@ -34,7 +33,7 @@ fn permissive(pki: &Pki, name: &str) -> Vec<(&'static str, String)> {
 }
 
 /// Whether the first plaintext connection to the rpc port is served. The call needs no quorum.
-async fn serves_plaintext_rpc(member: &Member) -> bool {
+async fn serves_plaintext_rpc(member: &Broker) -> bool {
     until("the rpc port is bound", || {
         std::net::TcpStream::connect(member.rpc).is_ok()
     });
@@ -50,7 +49,7 @@ async fn serves_plaintext_rpc(member: &Member) -> bool {
         .is_some()
 }
 
-async fn effective(admin: &Path, member: &Member) -> BTreeMap<String, String> {
+async fn effective(admin: &Path, member: &Broker) -> BTreeMap<String, String> {
     let resource = message!(describe_configs_request::DescribeConfigsResource {
         resource_type: BROKER,
         resource_name: "1".into(),
@@ -139,7 +138,7 @@ async fn every_dynamic_setting_survives_a_restart() {
     // After SIGKILL the settings are in the log; after SIGTERM, in a checkpoint.
     for (scope, signal) in [("", "KILL"), ("1", "TERM")] {
         let pki = Pki::new();
-        let mut broker = Member::begin_set(place(), "", "", &permissive(&pki, "kafka-1"));
+        let mut broker = Broker::spawn_with(free_addresses(), "", &permissive(&pki, "kafka-1"));
         broker.wait();
         let admin = pki.user(ADMIN);
         let before = effective(&admin, &broker).await;
@@ -160,7 +159,7 @@ async fn every_dynamic_setting_survives_a_restart() {
         broker.signal(signal);
         until("the broker exits", || !broker.is_running());
         std::fs::write(pki.log(), "").expect("an empty log");
-        broker.begin_again();
+        broker.respawn();
         assert!(!serves_plaintext_rpc(&broker).await, "rpc.tls");
         broker.wait();
         let after = effective(&admin, &broker).await;
@@ -190,16 +189,18 @@ async fn every_dynamic_setting_survives_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rpc_tls_is_enforced_without_a_quorum_unless_the_flag_overrides_it() {
-    let (pki, places) = (Pki::new(), [place(), place(), place()]);
+    let (pki, places) = (
+        Pki::new(),
+        [free_addresses(), free_addresses(), free_addresses()],
+    );
     let mut members = [0, 1, 2].map(|n| {
-        Member::begin_set(
+        Broker::spawn_with(
             places[n],
             &seeds(&places),
-            "",
             &permissive(&pki, &format!("kafka-{n}")),
         )
     });
-    members.iter().for_each(Member::wait);
+    members.iter().for_each(Broker::wait);
     let voters = async || members[0].quorum().await.0.len();
     until_seen("all brokers vote", voters, |voters| *voters == 3).await;
     let admin = pki.user(ADMIN);
@@ -217,10 +218,10 @@ async fn rpc_tls_is_enforced_without_a_quorum_unless_the_flag_overrides_it() {
     }
     members[0].signal("TERM");
     until("the broker exits", || !members[0].is_running());
-    members[1..].iter_mut().for_each(Member::kill);
+    members[1..].iter_mut().for_each(Broker::kill);
 
     for member in &mut members {
-        member.begin_again();
+        member.respawn();
         assert!(!serves_plaintext_rpc(member).await, "alone");
         let response = operator(&admin, member.rpc)
             .await
@@ -230,12 +231,12 @@ async fn rpc_tls_is_enforced_without_a_quorum_unless_the_flag_overrides_it() {
         member.kill();
     }
 
-    members[0].set(&[("--rpc-tls", "optional")]);
-    members[0].begin_again();
+    members[0].set_all(&[("--rpc-tls", "optional")]);
+    members[0].respawn();
     assert!(serves_plaintext_rpc(&members[0]).await, "the flag, alone");
     // A static `off` would lock this broker out.
-    members[1].set(&[("LOGD_RPC__TLS", "off")]);
-    members[1..].iter_mut().for_each(Member::begin_again);
+    members[1].set_all(&[("LOGD_RPC__TLS", "off")]);
+    members[1..].iter_mut().for_each(Broker::respawn);
     for (member, plaintext) in members.iter().zip([true, false, false]) {
         member.wait();
         assert_eq!(serves_plaintext_rpc(member).await, plaintext);
@@ -249,13 +250,16 @@ async fn rpc_tls_is_enforced_without_a_quorum_unless_the_flag_overrides_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stored_override_does_not_weaken_rpc_tls_without_a_quorum() {
-    let (pki, places) = (Pki::new(), [place(), place(), place()]);
+    let (pki, places) = (
+        Pki::new(),
+        [free_addresses(), free_addresses(), free_addresses()],
+    );
     let mut members = [0, 1, 2].map(|n| {
         let mut settings = permissive(&pki, &format!("kafka-{n}"));
         settings.push(("LOGD_RPC__TLS", "on".into()));
-        Member::begin_set(places[n], &seeds(&places), "", &settings)
+        Broker::spawn_with(places[n], &seeds(&places), &settings)
     });
-    members.iter().for_each(Member::wait);
+    members.iter().for_each(Broker::wait);
     let voters = async || members[0].quorum().await.0.len();
     until_seen("all brokers vote", voters, |voters| *voters == 3).await;
     let admin = pki.user(ADMIN);
@@ -272,10 +276,10 @@ async fn a_stored_override_does_not_weaken_rpc_tls_without_a_quorum() {
     )
     .await;
 
-    members.iter_mut().for_each(Member::kill);
-    members[0].begin_again();
+    members.iter_mut().for_each(Broker::kill);
+    members[0].respawn();
     assert!(!serves_plaintext_rpc(&members[0]).await);
-    members[1..].iter_mut().for_each(Member::begin_again);
+    members[1..].iter_mut().for_each(Broker::respawn);
     pki.until_said("overrides rpc.tls = on");
 }
 
@@ -291,7 +295,7 @@ async fn the_advertised_s3_endpoint_follows_tls_mode_without_a_restart() {
         ("LOGD_S3__LISTEN", crate::common::free_port().to_string()),
         ("LOGD_S3__KEY_FILE", key_file.path().display().to_string()),
     ]);
-    let broker = Member::begin_set(place(), "", "", &settings);
+    let broker = Broker::spawn_with(free_addresses(), "", &settings);
     broker.wait();
     let change = [("logd.tls.mode", SET, Some("optional"))];
     let altered = alter_or_try(&mut broker.connect().await, (BROKER, ""), &change, false).await;

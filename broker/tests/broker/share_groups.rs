@@ -4,10 +4,9 @@ pub mod fixture;
 #[cfg(feature = "tiered")]
 mod tiered;
 
-use crate::common::Broker;
-use crate::common::members::{Member, until_seen};
 use crate::common::requests::*;
 use crate::common::transactional::{Hand, Rules};
+use crate::common::{Broker, until_seen};
 use fixture::*;
 use logd_client::{Client, StartAt};
 use logd_proto::messages::*;
@@ -58,7 +57,7 @@ async fn a_controlled_shutdown_uses_up_no_delivery_and_a_full_disk_can_be_worked
 
     broker.terminate();
     broker.set("LOGD_STORAGE__RESERVE_BYTES", &(1_u64 << 60).to_string());
-    broker.start_again();
+    broker.restart();
     let (mut admin, request) = (
         broker.connect().await,
         produce(TOPIC, -1, 30_000, vec![fresh_batch()]),
@@ -581,7 +580,7 @@ async fn share_groups_wait_for_feature_level_12_and_create_no_topic_before_their
 
 #[tokio::test]
 async fn no_confirmed_record_returns_when_each_broker_fails_in_turn() {
-    let mut members = Member::found(4).await;
+    let mut members = Broker::cluster(4).start().await;
     let mut admin = members[0].connect().await;
     let fewer = [("offsets.topic.num.partitions", 0, Some("1"))];
     assert_eq!(alter_or_try(&mut admin, (4, ""), &fewer, false).await.0, 0);

@@ -1,9 +1,8 @@
 //! Batches that are small as they are sent and large inside: taken, stored, found by time, compacted and read, as
 //! any other; and what a broker says of single records that it refuses.
 
-use crate::common::Broker;
-use crate::common::members::until_seen;
 use crate::common::requests::*;
+use crate::common::{Broker, until_seen};
 use bytes::Bytes;
 use logd_proto::ErrorCode;
 use logd_proto::record_batch::{

@@ -1,8 +1,7 @@
 //! Starts: how brokers come to a cluster by seeds, and what a start says.
 
-use crate::common::members::{Member, place, until, until_seen};
 use crate::common::requests::{ask, batch_of, fetch, produce, produced};
-use crate::common::{Broker, grpc};
+use crate::common::{Broker, free_addresses, grpc, until, until_seen};
 use logd_proto::rpc::admin::*;
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
@@ -10,7 +9,7 @@ use std::process::{Command, Stdio};
 use tonic::Code;
 
 /// A broker's cluster, and how many brokers it has; none while it belongs to none.
-async fn cluster(at: &Member) -> Option<(String, usize)> {
+async fn cluster(at: &Broker) -> Option<(String, usize)> {
     let asked = async {
         let endpoint = grpc::endpoint(at.rpc);
         let mut operator = admin_client::AdminClient::connect(endpoint).await.ok()?;
@@ -29,7 +28,7 @@ async fn cluster(at: &Member) -> Option<(String, usize)> {
 }
 
 /// The cluster that all of these are in.
-async fn one_cluster(members: &[Member]) -> String {
+async fn one_cluster(members: &[Broker]) -> String {
     let mut ids = Vec::new();
     for member in members {
         let met = |seen: &Option<(String, usize)>| {
@@ -44,7 +43,7 @@ async fn one_cluster(members: &[Member]) -> String {
     ids.remove(0)
 }
 
-async fn search(at: &Member) -> Option<Search> {
+async fn search(at: &Broker) -> Option<Search> {
     let endpoint = grpc::endpoint(at.rpc);
     let mut operator = admin_client::AdminClient::connect(endpoint).await.ok()?;
     let asked = operator.describe_search(DescribeSearchRequest {}).await;
@@ -57,10 +56,10 @@ fn by_name(address: SocketAddr) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_that_are_given_the_others_under_any_name_found_one_cluster() {
-    let [a, b, c] = [place(), place(), place()];
+    let [a, b, c] = [free_addresses(), free_addresses(), free_addresses()];
     let others = format!("{},{}", by_name(b[2]), c[2]);
-    let mut members = vec![Member::begin_with(a, &others, "")];
-    members.push(Member::begin_with(b, &format!("{},{}", a[2], c[2]), ""));
+    let mut members = vec![Broker::spawn(a, &others)];
+    members.push(Broker::spawn(b, &format!("{},{}", a[2], c[2])));
     // Two of three found nothing, however long they wait: each says that it does not know all.
     for member in &members {
         let looks = |s: &Option<Search>| s.as_ref().is_some_and(|s| s.under_way);
@@ -69,7 +68,7 @@ async fn brokers_that_are_given_the_others_under_any_name_found_one_cluster() {
         assert_eq!(cluster(member).await, None);
     }
     let all = format!("{},{},{}", c[2], by_name(a[2]), by_name(b[2]));
-    members.push(Member::begin_with(c, &all, ""));
+    members.push(Broker::spawn(c, &all));
     let founded = one_cluster(&members).await;
 
     // Until all vote on the metadata, the disk that is emptied may be the only one that has it.
@@ -81,13 +80,13 @@ async fn brokers_that_are_given_the_others_under_any_name_found_one_cluster() {
     until_seen("the cluster is healthy", look, |h| h.healthy).await;
 
     // An emptied disk among members that come back too founds nothing.
-    members.iter_mut().for_each(Member::kill);
-    members[0].begin_wiped();
+    members.iter_mut().for_each(Broker::kill);
+    members[0].respawn_wiped();
     let looks = |s: &Option<Search>| s.as_ref().is_some_and(|s| s.under_way);
     let wiped = &members[0];
     until_seen("it looks for others", || search(wiped), looks).await;
-    members[1].begin_again();
-    members[2].begin_again();
+    members[1].respawn();
+    members[2].respawn();
     for member in &members {
         let there = |seen: &Option<(String, usize)>| seen.is_some();
         let seen = until_seen("it is a member", || cluster(member), there).await;
@@ -97,7 +96,7 @@ async fn brokers_that_are_given_the_others_under_any_name_found_one_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_healthy_again_when_a_replaced_disk_votes_on_metadata() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[2].kill();
     members[2].restart_wiped();
     let look = async || {
@@ -223,7 +222,7 @@ fn a_check_names_every_mistake_and_does_not_point_at_itself() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_partition_of_a_broker_that_is_alone_is_named() {
     const BATCH_BYTES: usize = 600_000;
-    let mut alone = Member::start(place(), &[]);
+    let mut alone = Broker::join(free_addresses(), &[]);
     alone
         .create_with("t", &[&[1]], &[("segment.bytes", "1048576")])
         .await;

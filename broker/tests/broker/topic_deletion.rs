@@ -1,7 +1,6 @@
 //! A topic that is deleted while it is produced to and consumed from: everybody is told, nobody hangs, nothing is left,
 //! and what has its name afterwards is another topic.
 
-use crate::common::members::Member;
 use crate::common::requests::*;
 use crate::common::{Broker, PATIENCE};
 use logd_proto::messages::*;
@@ -425,7 +424,7 @@ async fn librdkafka_tells_its_users_and_goes_on_with_the_topic_that_has_the_name
 /// another one by now: its messages would stay in its queue.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_producer_that_knew_later_leaders_of_a_deleted_topic_finds_those_of_the_new_one() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     let bootstrap: Vec<String> = members.iter().map(|m| m.kafka.to_string()).collect();
     let (fates, delivered) = mpsc::channel();
     let producer: ThreadedProducer<_> = ClientConfig::new()

@@ -1,11 +1,10 @@
 //! Transactions that are late, large or many, and a cluster that comes to know them while clients look.
 
-use crate::common::Broker;
-use crate::common::members::{Member, place, until_seen};
 use crate::common::requests::*;
 use crate::common::scale::scaled;
 use crate::common::transactional::{Hand, Rules, committed};
 use crate::common::versions::{TOPIC, topic};
+use crate::common::{Broker, free_addresses, until_seen};
 use futures_util::future::join_all;
 use logd_proto::api::{decode_response, encode_request};
 use logd_proto::messages::*;
@@ -37,7 +36,7 @@ async fn an_end_that_comes_late_ends_the_next_transaction_by_the_old_rules_alone
 }
 
 /// The node that coordinates a transactional id, as another one says.
-async fn coordinator_of(id: &str, asked: &Member) -> Option<i32> {
+async fn coordinator_of(id: &str, asked: &Broker) -> Option<i32> {
     let find = message!(FindCoordinatorRequest {
         key_type: 1,
         coordinator_keys: vec![id.to_owned().into()]
@@ -49,7 +48,7 @@ async fn coordinator_of(id: &str, asked: &Member) -> Option<i32> {
 
 #[tokio::test]
 async fn a_coordinator_that_was_replaced_calls_no_open_transaction_committed() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     members[0].create(TOPIC, &[&[1, 2, 3]]).await;
     let find = async || coordinator_of("t", &members[0]).await;
     let first = until_seen("there is a coordinator", find, Option::is_some).await;
@@ -210,12 +209,12 @@ async fn announced(at: SocketAddr) -> Option<(i64, i16)> {
 /// Clients go by the newest picture that any broker has shown, and some by that of the broker they speak to.
 #[tokio::test(flavor = "multi_thread")]
 async fn trap_52_who_has_seen_transactions_announced_sees_them_for_good() {
-    let places = [place(), place(), place()];
+    let places = [free_addresses(), free_addresses(), free_addresses()];
     let seeds: Vec<String> = places.iter().map(|p| p[2].to_string()).collect();
     let held = [("LOGD_NODE__FEATURE_LEVEL_MAX", "5")];
-    let start = |place| Member::begin_set(place, &seeds.join(","), "", &held);
+    let start = |place| Broker::spawn_with(place, &seeds.join(","), &held);
     let mut members = places.map(start);
-    members.iter().for_each(Member::wait);
+    members.iter().for_each(Broker::wait);
     let look = async || members[0].brokers().await.len();
     until_seen("all meet", look, |count| *count == 3).await;
 
@@ -258,8 +257,8 @@ async fn trap_52_who_has_seen_transactions_announced_sees_them_for_good() {
         let member = &mut members[2];
         member.kill();
         match wiped {
-            true => member.begin_wiped(),
-            false => member.begin_again(),
+            true => member.respawn_wiped(),
+            false => member.respawn(),
         }
         let first = async || announced(addresses[2]).await;
         let first = until_seen("it answers", first, Option::is_some).await;

@@ -1,9 +1,8 @@
 //! Partitions with two replicas that continue on one, and the cases in which they must not.
 
-use crate::common::members::{Member, until_seen};
-use crate::common::metric;
 use crate::common::requests::*;
 use crate::common::traffic::{Producing, consume_all, produce_all};
+use crate::common::{Broker, metric, until_seen};
 use logd_proto::ErrorCode;
 use logd_proto::rpc::admin::{HealthRequest, ListFailoversRequest, RecoverPartitionRequest};
 use std::net::SocketAddr;
@@ -12,12 +11,12 @@ use std::os::unix::fs::MetadataExt;
 const TOPIC: i8 = 2;
 const SINGLE_COPY: (&str, &str) = ("logd.single.copy.enable", "true");
 
-fn addresses(members: &[Member]) -> Vec<SocketAddr> {
+fn addresses(members: &[Broker]) -> Vec<SocketAddr> {
     members.iter().map(|member| member.kafka).collect()
 }
 
 /// Waits until every broker is up, every replica votes, and either replica could take over.
-async fn until_redundant(members: &[Member]) {
+async fn until_redundant(members: &[Broker]) {
     for member in members {
         let health = async || member.operator().await.health(HealthRequest {}).await;
         let is_healthy = async || health().await.is_ok_and(|h| h.get_ref().healthy);
@@ -28,8 +27,8 @@ async fn until_redundant(members: &[Member]) {
 }
 
 /// Three metadata voters, and `orders` on brokers 1 and 2 with the records 0 to 99.
-async fn cluster(brokers: usize) -> Vec<Member> {
-    let members = Member::found(brokers).await;
+async fn cluster(brokers: usize) -> Vec<Broker> {
+    let members = Broker::cluster(brokers).start().await;
     members[0]
         .create_with("orders", &[&[1, 2]], &[SINGLE_COPY])
         .await;
@@ -39,7 +38,7 @@ async fn cluster(brokers: usize) -> Vec<Member> {
 }
 
 /// The brokers that report on `orders`, each with its reason if it is offline.
-async fn failovers(asked: &Member) -> Vec<(i32, Option<String>)> {
+async fn failovers(asked: &Broker) -> Vec<(i32, Option<String>)> {
     let (topic, local) = ("orders".to_owned(), false);
     let request = ListFailoversRequest { topic, local };
     let response = asked.operator().await.list_failovers(request).await;
@@ -52,19 +51,19 @@ async fn failovers(asked: &Member) -> Vec<(i32, Option<String>)> {
         .collect()
 }
 
-async fn until_alone(asked: &Member, node: i32) {
+async fn until_alone(asked: &Broker, node: i32) {
     let is_alone = |all: &Vec<_>| all.contains(&(node, None));
     until_seen("it leads alone", || failovers(asked), is_alone).await;
 }
 
-async fn until_offline(asked: &Member, node: i32, reason: &str) {
+async fn until_offline(asked: &Broker, node: i32, reason: &str) {
     let says = |(at, why): &(i32, Option<String>)| {
         *at == node && why.as_ref().is_some_and(|why| why.contains(reason))
     };
     until_seen(reason, || failovers(asked), |all| all.iter().any(says)).await;
 }
 
-async fn setting(member: &Member, (kind, resource): (i8, &str), name: &str) -> String {
+async fn setting(member: &Broker, (kind, resource): (i8, &str), name: &str) -> String {
     let configs = described(&mut member.connect().await, kind, resource)
         .await
         .configs;
@@ -78,7 +77,7 @@ async fn setting(member: &Member, (kind, resource): (i8, &str), name: &str) -> S
 }
 
 /// A copy of a running broker's data directory, as a volume snapshot takes it.
-fn copy_disk(member: &Member) -> tempfile::TempDir {
+fn copy_disk(member: &Broker) -> tempfile::TempDir {
     let copy = tempfile::tempdir().expect("a folder");
     member.signal("STOP");
     let mut cp = std::process::Command::new("cp");
@@ -88,7 +87,7 @@ fn copy_disk(member: &Member) -> tempfile::TempDir {
     copy
 }
 
-async fn produce_once(member: &Member, topic: &str, acks: i16) -> i16 {
+async fn produce_once(member: &Broker, topic: &str, acks: i16) -> i16 {
     let request = produce(topic, acks, 3_000, vec![fresh_batch()]);
     produced(&mut member.connect().await, &request).await[0].error_code
 }
@@ -100,7 +99,7 @@ async fn either_replica_continues_alone_and_the_other_returns_with_its_log() {
     let (brokers, id) = (addresses(&members), members[0].topic_id("orders").await);
     let mut written = 100;
     for (victim, survivor) in [(0, 1), (1, 0)] {
-        let inode = |member: &Member| {
+        let inode = |member: &Broker| {
             member
                 .segment_files(&id)
                 .first()
@@ -136,7 +135,7 @@ async fn either_replica_continues_alone_and_the_other_returns_with_its_log() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_producer_loses_nothing_through_hangs_and_an_orderly_stop() {
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     members[0]
         .create_with("orders", &[&[1, 2]], &[SINGLE_COPY])
         .await;
@@ -216,7 +215,7 @@ async fn a_replica_that_restarts_while_its_partner_is_down_waits_for_it() {
     until_offline(&members[0], 1, "no quorum").await;
 
     members[0].kill();
-    members[0].begin_again();
+    members[0].respawn();
     members[2].restart();
     members[0].wait();
     until_offline(&members[2], 1, "since it started").await;
@@ -256,7 +255,7 @@ async fn a_survivor_restarts_alone_obeys_the_setting_and_gets_a_new_partner() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_default_is_copied_into_new_topics_with_two_replicas_only() {
-    let members = Member::found(3).await;
+    let members = Broker::cluster(3).start().await;
     members[0].create("earlier", &[&[1, 2]]).await;
     let mut socket = members[0].connect().await;
     let enable = [("logd.topics.single_copy", SET, Some("true"))];

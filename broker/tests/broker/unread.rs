@@ -1,8 +1,7 @@
 //! Clients that let their answers lie, as consumers do that work for long on what they have.
 
-use crate::common::members::until_seen;
 use crate::common::requests::*;
-use crate::common::{Broker, PATIENCE};
+use crate::common::{Broker, PATIENCE, until_seen};
 use logd_proto::api::{decode_response, encode_request};
 use logd_proto::messages::FetchRequest;
 use std::time::Duration;

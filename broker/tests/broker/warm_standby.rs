@@ -1,7 +1,6 @@
 //! The key-value service with a warm standby, on three brokers.
 
-use crate::common::members::until_seen;
-use crate::common::{PATIENCE, grpc};
+use crate::common::{PATIENCE, grpc, until_seen};
 use crate::key_value_service::{
     KeyMessage, KeyRequest, KeyValueFactory, KeyValueShard, SPEC, broker_configs, call,
 };

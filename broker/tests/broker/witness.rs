@@ -1,36 +1,35 @@
 //! Witnesses: they vote on the metadata, hold no partitions, and are hidden from Kafka clients.
 
-use crate::common::LOG;
-use crate::common::members::{Member, place, until, until_seen};
 use crate::common::requests::ask;
 use crate::common::traffic::{consume_all, produce_all};
+use crate::common::{Broker, LOG, free_addresses, until, until_seen};
 use logd_proto::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use logd_proto::messages::{CreateTopicsRequest, MetadataRequest};
-use logd_proto::rpc::admin::{Broker, DescribeClusterRequest, NodeRequest};
+use logd_proto::rpc::admin::{Broker as BrokerInfo, DescribeClusterRequest, NodeRequest};
 use logd_proto::{ErrorCode, message};
 use std::path::Path;
 
 const ROLE: &str = "LOGD_NODE__ROLE";
 
-async fn nodes(at: &Member) -> Vec<Broker> {
+async fn nodes(at: &Broker) -> Vec<BrokerInfo> {
     let mut operator = at.operator().await;
     let described = operator.describe_cluster(DescribeClusterRequest {}).await;
     described.expect("an answer").into_inner().brokers
 }
 
-fn is_witness(broker: &Broker) -> bool {
+fn is_witness(broker: &BrokerInfo) -> bool {
     broker.duty == "witness"
 }
 
-async fn until_voters(at: &Member, count: usize) -> Vec<Broker> {
-    let votes = |b: &&Broker| matches!(b.metadata_role.as_str(), "leader" | "voter");
+async fn until_voters(at: &Broker, count: usize) -> Vec<BrokerInfo> {
+    let votes = |b: &&BrokerInfo| matches!(b.metadata_role.as_str(), "leader" | "voter");
     let all_vote =
-        |all: &Vec<Broker>| all.len() == count && all.iter().filter(votes).count() == count;
+        |all: &Vec<BrokerInfo>| all.len() == count && all.iter().filter(votes).count() == count;
     until_seen("all vote on the metadata", || nodes(at), all_vote).await
 }
 
 /// The error code, error message and replication factor of a new topic with one partition.
-async fn create(at: &Member, name: &str, factor: i16, replicas: &[i32]) -> (i16, String, i16) {
+async fn create(at: &Broker, name: &str, factor: i16, replicas: &[i32]) -> (i16, String, i16) {
     let assignment = message!(CreatableReplicaAssignment {
         broker_ids: replicas.to_vec()
     });
@@ -61,15 +60,15 @@ fn until_logged(log: &Path, text: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_brokers_and_a_witness_bootstrap_a_cluster() {
     // The lowest address would bootstrap the cluster if it were not the witness's.
-    let mut places = [place(), place(), place()];
+    let mut places = [free_addresses(), free_addresses(), free_addresses()];
     places.sort_by_key(|place| place[2].to_string());
     let seeds = places.map(|place| place[2].to_string()).join(",");
-    let mut witness = Member::begin_set(places[0], &seeds, "", &[(ROLE, "witness")]);
-    let mut first = Member::begin_with(places[1], &seeds, "");
-    let second = Member::begin_with(places[2], &seeds, "");
+    let mut witness = Broker::spawn_with(places[0], &seeds, &[(ROLE, "witness")]);
+    let mut first = Broker::spawn(places[1], &seeds);
+    let second = Broker::spawn(places[2], &seeds);
     [&witness, &first, &second]
         .into_iter()
-        .for_each(Member::wait);
+        .for_each(Broker::wait);
     let all = until_voters(&witness, 3).await;
     let (witnesses, brokers): (Vec<_>, Vec<_>) = all.iter().partition(|b| is_witness(b));
     let [witness_id] = witnesses.iter().map(|b| b.node_id).collect::<Vec<_>>()[..] else {
@@ -116,9 +115,9 @@ async fn two_brokers_and_a_witness_bootstrap_a_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_witness_joins_two_brokers_and_is_decommissioned() {
-    let members = Member::found(2).await;
+    let members = Broker::cluster(2).start().await;
     let seeds = members[1].rpc.to_string();
-    let mut witness = Member::begin_set(place(), &seeds, "", &[(ROLE, "witness")]);
+    let mut witness = Broker::spawn_with(free_addresses(), &seeds, &[(ROLE, "witness")]);
     until_voters(&members[0], 3).await;
     let mut operator = members[0].operator().await;
     let leaving = operator.decommission(NodeRequest { node_id: 3 }).await;
@@ -132,17 +131,17 @@ async fn a_witness_joins_two_brokers_and_is_decommissioned() {
 async fn a_witness_waits_for_feature_level_9() {
     let log = tempfile::NamedTempFile::new().expect("a file");
     let held = [("LOGD_NODE__FEATURE_LEVEL_MAX", "8")];
-    let mut broker = Member::begin_set(place(), "", "", &held);
+    let mut broker = Broker::spawn_with(free_addresses(), "", &held);
     broker.wait();
     let settings = [
         (ROLE, "witness"),
         (LOG, log.path().to_str().expect("UTF-8")),
     ];
-    let witness = Member::begin_set(place(), &broker.rpc.to_string(), "", &settings);
+    let witness = Broker::spawn_with(free_addresses(), &broker.rpc.to_string(), &settings);
     until_logged(log.path(), "is at level 8");
     assert_eq!(nodes(&broker).await.len(), 1);
     broker.kill();
-    broker.set(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "0")]);
+    broker.set_all(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "0")]);
     broker.restart();
     witness.wait();
     assert!(is_witness(&nodes(&broker).await[1]));
@@ -151,11 +150,11 @@ async fn a_witness_waits_for_feature_level_9() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_broker_without_partitions_can_restart_as_a_witness() {
     let log = tempfile::NamedTempFile::new().expect("a file");
-    let mut members = Member::found(3).await;
+    let mut members = Broker::cluster(3).start().await;
     until_voters(&members[0], 3).await;
     for (role, duty) in [("witness", "witness"), ("broker", "active")] {
         members[2].kill();
-        members[2].set(&[(ROLE, role)]);
+        members[2].set_all(&[(ROLE, role)]);
         members[2].restart();
         assert_eq!(nodes(&members[2]).await[2].duty, duty);
     }
@@ -164,14 +163,14 @@ async fn only_a_broker_without_partitions_can_restart_as_a_witness() {
     produce_all(&[members[0].kafka], "orders", 0..3);
 
     members[1].kill();
-    members[1].set(&[
+    members[1].set_all(&[
         (ROLE, "witness"),
         (LOG, log.path().to_str().expect("UTF-8")),
     ]);
-    members[1].begin_again();
+    members[1].respawn();
     until("the start is refused", || !members[1].is_running());
     until_logged(log.path(), "Start it without --witness");
-    members[1].set(&[(ROLE, "broker")]);
+    members[1].set_all(&[(ROLE, "broker")]);
     members[1].restart();
     assert_eq!(consume_all(&[members[0].kafka], "orders"), [0, 1, 2]);
 }
@@ -183,7 +182,7 @@ fn a_witness_does_not_bootstrap_a_cluster_alone() {
         (ROLE, "witness"),
         (LOG, log.path().to_str().expect("UTF-8")),
     ];
-    let mut witness = Member::begin_set(place(), "", "", &settings);
+    let mut witness = Broker::spawn_with(free_addresses(), "", &settings);
     until("the start is refused", || !witness.is_running());
     until_logged(log.path(), "a witness cannot bootstrap a cluster");
 }

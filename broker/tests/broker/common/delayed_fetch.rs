@@ -1,8 +1,7 @@
 //! Sends a fetch that has to wait, and returns once the broker is known to hold it.
 
-use super::members::until_seen;
 use super::requests::FETCH_VERSION;
-use super::{Broker, exchange};
+use super::{Broker, exchange, until_seen};
 use logd_proto::api::{decode_response, encode_request};
 use logd_proto::message;
 use logd_proto::messages::{FetchRequest, FetchResponse};

@@ -1,14 +1,14 @@
 //! Writes and reads a topic's first partition, batch by batch.
 
-use super::members::{Member, until_seen};
 use super::requests::*;
+use super::{Broker, until_seen};
 use bytes::Bytes;
 use logd::partition::RecordBatches;
 use logd_proto::messages::*;
 use logd_proto::record_batch::BatchHeader;
 use std::collections::HashSet;
 
-pub async fn alter(broker: &Member, topic: &str, settings: &[(&str, &str)]) -> Result<(), String> {
+pub async fn alter(broker: &Broker, topic: &str, settings: &[(&str, &str)]) -> Result<(), String> {
     let changes: Vec<_> = settings
         .iter()
         .map(|(name, value)| (*name, SET, Some(*value)))
@@ -20,7 +20,7 @@ pub async fn alter(broker: &Member, topic: &str, settings: &[(&str, &str)]) -> R
 }
 
 /// Returns the last batch's offset.
-pub async fn write(leader: &Member, topic: &str, batches: impl IntoIterator<Item = Bytes>) -> i64 {
+pub async fn write(leader: &Broker, topic: &str, batches: impl IntoIterator<Item = Bytes>) -> i64 {
     let (mut socket, mut offset) = (leader.connect().await, -1);
     for batch in batches {
         let request = produce(topic, -1, 30_000, vec![batch]);
@@ -47,7 +47,7 @@ pub fn batches(count: usize) -> impl Iterator<Item = Bytes> {
 
 /// Waits for records, an error or the end of the log.
 pub async fn fetch_at(
-    leader: &Member,
+    leader: &Broker,
     topic: &str,
     offset: i64,
     max_bytes: i32,
@@ -74,7 +74,7 @@ pub async fn fetch_at(
 pub type ReadBatch = (BatchHeader, Bytes, bool);
 
 /// From the log start to the last stable offset.
-pub async fn read_all(leader: &Member, topic: &str, max_bytes: i32) -> Vec<ReadBatch> {
+pub async fn read_all(leader: &Broker, topic: &str, max_bytes: i32) -> Vec<ReadBatch> {
     let earliest = async || listed(&mut leader.connect().await, topic, -2, 8).await;
     let mut offset = until_seen("a leader", earliest, |found| found.error_code == 0)
         .await
@@ -111,7 +111,7 @@ pub async fn read_all(leader: &Member, topic: &str, max_bytes: i32) -> Vec<ReadB
     }
 }
 
-pub async fn assert_has(leader: &Member, topic: &str, expected: &[ReadBatch]) {
+pub async fn assert_has(leader: &Broker, topic: &str, expected: &[ReadBatch]) {
     let outline = |all: &[ReadBatch]| {
         all.iter()
             .map(|(header, _, aborted)| (header.base_offset, *aborted))

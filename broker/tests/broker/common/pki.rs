@@ -1,7 +1,7 @@
 //! An authority for one test, folders with what it signs (as `logctl ca issue` makes them), and how they are used.
 
 use super::{LOG, PATIENCE};
-use crate::common::members::until;
+use crate::common::until;
 use logd_client::Tls;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,

@@ -1,7 +1,6 @@
 //! Records through a cluster, produced and consumed by librdkafka.
 
-use super::PATIENCE;
-use super::members::until;
+use super::{PATIENCE, until};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};

@@ -1,9 +1,8 @@
 //! A transactional producer by hand, for what no client library would do, and a reader of what was committed.
 
-use super::PATIENCE;
-use super::members::until_seen;
 use super::requests::{ask, now_ms, produce};
 use super::traffic::reader;
+use super::{PATIENCE, until_seen};
 use bytes::Bytes;
 use logd_proto::messages::*;
 use logd_proto::record_batch::BatchBuilder;

@@ -1,7 +1,6 @@
 //! Just enough of a browser: one connection per request, and one cookie.
 
-use crate::common::PATIENCE;
-use crate::common::members::until_seen;
+use crate::common::{PATIENCE, until_seen};
 use logd_client::Tls;
 use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -1,9 +1,8 @@
 //! When the console is served, and what protects an anonymous console from other sites.
 
 use super::browser::Browser;
-use crate::common::Broker;
-use crate::common::members::{Member, place};
 use crate::common::requests::create;
+use crate::common::{Broker, free_addresses};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use std::net::SocketAddr;
@@ -16,14 +15,14 @@ async fn overview_status(admin: SocketAddr) -> u16 {
 
 #[tokio::test]
 async fn a_new_cluster_has_the_console_on_every_broker_and_after_a_restart() {
-    let mut first = Member::start(place(), &[]);
-    let second = Member::start(place(), &[first.rpc]);
+    let mut first = Broker::join(free_addresses(), &[]);
+    let second = Broker::join(free_addresses(), &[first.rpc]);
     assert_eq!(overview_status(second.admin).await, 200);
     first.kill();
     first.restart();
     assert_eq!(overview_status(first.admin).await, 200);
     first.kill();
-    first.set(&[("LOGD_CONSOLE__ENABLE", "false")]);
+    first.set_all(&[("LOGD_CONSOLE__ENABLE", "false")]);
     first.restart();
     assert_eq!(overview_status(first.admin).await, 404);
 }
@@ -31,33 +30,33 @@ async fn a_new_cluster_has_the_console_on_every_broker_and_after_a_restart() {
 #[tokio::test]
 async fn neither_an_upgraded_cluster_nor_a_broker_that_joins_it_has_the_console_by_default() {
     let held = [("LOGD_NODE__FEATURE_LEVEL_MAX", "9")];
-    let mut first = Member::begin_set(place(), "", "", &held);
+    let mut first = Broker::spawn_with(free_addresses(), "", &held);
     first.wait();
     first.kill();
-    first.set(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "0")]);
+    first.set_all(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "0")]);
     first.restart();
-    let mut second = Member::start(place(), &[first.rpc]);
+    let mut second = Broker::join(free_addresses(), &[first.rpc]);
     assert_eq!(overview_status(first.admin).await, 404);
     assert_eq!(overview_status(second.admin).await, 404);
     let html = Browser::of(first.admin).await.with("Accept", "text/html");
     assert_eq!(html.get("/").await.status, 404);
     second.kill();
-    second.set(&[("LOGD_CONSOLE__ENABLE", "true")]);
+    second.set_all(&[("LOGD_CONSOLE__ENABLE", "true")]);
     second.restart();
     assert_eq!(overview_status(second.admin).await, 200);
 }
 
 #[tokio::test]
 async fn beyond_loopback_the_console_needs_its_setting_the_token_and_a_login() {
-    let [kafka, admin, rpc] = place();
+    let [kafka, admin, rpc] = free_addresses();
     let everywhere = SocketAddr::from(([0, 0, 0, 0], admin.port()));
-    let mut broker = Member::start([kafka, everywhere, rpc], &[]);
+    let mut broker = Broker::join([kafka, everywhere, rpc], &[]);
     let off = Browser::of(admin).await.get("/console/").await;
     assert_eq!(off.status, 404);
     assert!(off.body.contains("console.enable = true"), "{off:?}");
     let mut restart_with = |name, value: &str| {
         broker.kill();
-        broker.set(&[(name, value)]);
+        broker.set_all(&[(name, value)]);
         broker.restart();
     };
     restart_with("LOGD_CONSOLE__ENABLE", "true");

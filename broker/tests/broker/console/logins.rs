@@ -1,9 +1,8 @@
 //! The console of a secured cluster.
 
 use super::browser::Browser;
-use crate::common::Broker;
-use crate::common::members::{until, until_seen};
 use crate::common::pki::{ADMIN, Pki, tls};
+use crate::common::{Broker, until, until_seen};
 use crate::secure_cluster::client;
 use logd_client::coordination::{NewNode, Session};
 use logd_client::{Acl, Admin, NewTopic, Operation, ResourceKind};

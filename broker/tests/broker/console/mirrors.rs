@@ -1,9 +1,8 @@
 //! The page of mirror links.
 
 use super::browser::{Browser, Page};
-use crate::common::members::{Member, place, until_seen};
 use crate::common::requests::create;
-use crate::common::{Broker, grpc};
+use crate::common::{Broker, free_addresses, grpc, until_seen};
 use logd_proto::rpc::mirror::{LinkSpec, mirror_client::MirrorClient};
 use std::fs;
 
@@ -13,8 +12,8 @@ async fn the_page_shows_links_blockers_and_why_a_mirror_fails() {
     let properties = format!("bootstrap.servers={}", source.kafka);
     fs::write(folder.path().join("old.properties"), properties).unwrap();
     let settings = [("LOGD_MIRROR__CONFIG_DIR", folder.path().to_str().unwrap())];
-    let place = place();
-    let target = Member::begin_set(place, &place[2].to_string(), "", &settings);
+    let place = free_addresses();
+    let target = Broker::spawn_with(place, &place[2].to_string(), &settings);
     target.wait();
     for topic in ["orders", "taken"] {
         create(&mut source.connect().await, topic, 1, &[]).await;

@@ -1,7 +1,7 @@
 //! The console of one broker and the partitions of another.
 
 use super::browser::{Browser, Page};
-use crate::common::members::{Member, place, until_seen};
+use crate::common::{Broker, free_addresses, until_seen};
 use crate::secure_cluster::client;
 use logd_client::Record;
 use std::collections::BTreeMap;
@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 const VALUE: &str = "/console/topics/orders/records/0/0/value";
 
 /// Two brokers, of which the second alone has the topic `orders`, with `value` as its first record.
-async fn two_brokers(settings: &[(&str, &str)], value: &str) -> [Member; 2] {
-    let first = Member::begin_set(place(), "", "", settings);
+async fn two_brokers(settings: &[(&str, &str)], value: &str) -> [Broker; 2] {
+    let first = Broker::spawn_with(free_addresses(), "", settings);
     first.wait();
-    let second = Member::start(place(), &[first.rpc]);
+    let second = Broker::join(free_addresses(), &[first.rpc]);
     first.create("orders", &[&[2]]).await;
     let producer = client(&[second.kafka], None).producer().build();
     let sent = producer
@@ -47,7 +47,7 @@ async fn other_brokers_are_reached_without_their_listeners_and_across_a_restart(
     let port = format!(":{}", first.kafka.port());
     let shows_broker = |page: &Page| page.body.contains(&port);
     until_seen("a page without a metadata quorum", look, shows_broker).await;
-    second.set(&[("LOGD_KAFKA__ADVERTISE", "127.0.0.1:1")]);
+    second.set_all(&[("LOGD_KAFKA__ADVERTISE", "127.0.0.1:1")]);
     second.restart();
     assert!(until_readable(&browser).await.body == value);
 }
@@ -75,7 +75,7 @@ async fn a_secured_broker_refuses_the_anonymous_viewers_of_an_unsecured_one() {
     let browser = Browser::of(first.admin).await;
     until_readable(&browser).await;
     second.kill();
-    second.set(&[("LOGD_AUTH__ACLS", "log")]);
+    second.set_all(&[("LOGD_AUTH__ACLS", "log")]);
     second.restart();
     assert_eq!(browser.get(VALUE).await.status, 503);
 }

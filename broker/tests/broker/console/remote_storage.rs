@@ -1,9 +1,8 @@
 //! Tiered storage on the topic page.
 
 use super::browser::{Browser, Page};
-use crate::common::Broker;
-use crate::common::members::until_seen;
 use crate::common::requests::{create, fresh_batch, produce, produced};
+use crate::common::{Broker, until_seen};
 use std::fs;
 
 #[tokio::test]

@@ -1,9 +1,8 @@
 //! A share group in the console and in the lag metrics.
 
 use super::browser::Browser;
-use crate::common::Broker;
-use crate::common::members::until_seen;
 use crate::common::requests::{alter_or_try, create, fresh_batch, produce, produced};
+use crate::common::{Broker, until_seen};
 use logd_client::Client;
 
 #[tokio::test]

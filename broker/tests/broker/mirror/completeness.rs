@@ -8,7 +8,7 @@ use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
 /// Held at 14, and the build's.
 const LEVELS: [&str; 2] = ["14", "0"];
 
-async fn linked(source: &Member, level: &str) -> Target {
+async fn linked(source: &Broker, level: &str) -> Target {
     let settings = [
         ("LOGD_NODE__FEATURE_LEVEL_MAX", level),
         ("LOGD_STORAGE__RETENTION_CHECK_INTERVAL_MS", "100"),
@@ -202,7 +202,7 @@ async fn retention_applies_only_after_the_promotion() {
 async fn an_offset_conflict_blocks_exactly_its_topics() {
     let source = source_with(&["t", "t-eu", "t-us"], &[]).await;
     let target = linked(&source, "0").await;
-    let commit = async |broker: &Member, offset| {
+    let commit = async |broker: &Broker, offset| {
         let offsets = ["t-eu", "t-us"].map(|topic| logd_client::CommittedOffset {
             topic: topic.into(),
             partition: 0,

@@ -52,7 +52,7 @@ async fn batches_keep_their_bytes_and_the_log_start_follows_the_source() {
     .await;
 }
 
-async fn setting(broker: &Member, name: &str) -> String {
+async fn setting(broker: &Broker, name: &str) -> String {
     let configs = described(&mut broker.connect().await, 2, "t").await.configs;
     let found = configs
         .into_iter()
@@ -159,7 +159,7 @@ async fn topics_settings_and_partitions_follow_the_source() {
     target.assert_mirrors(&source, "t").await;
 }
 
-async fn join(broker: &Member, group: &str) {
+async fn join(broker: &Broker, group: &str) {
     let request = message!(ConsumerGroupHeartbeatRequest {
         group_id: group.into(),
         member_id: "member".into(),
@@ -176,7 +176,7 @@ async fn join(broker: &Member, group: &str) {
 }
 
 /// Returns after a whole copy of the offsets that began after the call.
-async fn sync_offsets(source: &Member, target: &Member) {
+async fn sync_offsets(source: &Broker, target: &Broker) {
     for _ in 0..3 {
         let next = committed(source, "probe").await.unwrap_or(0) + 1;
         commit(source, "probe", next).await;

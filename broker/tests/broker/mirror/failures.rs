@@ -10,7 +10,7 @@ use std::process::Command;
 use tonic::Code;
 
 /// Puts a new cluster behind the proxy.
-async fn source_behind(proxy: &Proxy) -> Member {
+async fn source_behind(proxy: &Proxy) -> Broker {
     let source = source_with(
         &["t", "other"],
         &[("LOGD_KAFKA__ADVERTISE", &proxy.address.to_string())],

@@ -1,9 +1,9 @@
 //! A source, a target, and the link between them.
 
 use crate::common::grpc;
-pub use crate::common::members::{Member, place, until_seen};
 pub use crate::common::partition::*;
 use crate::common::requests::*;
+pub use crate::common::{Broker, free_addresses, until_seen};
 use logd_client::{Admin, CommittedOffset};
 use logd_proto::ErrorCode;
 use logd_proto::rpc::internal::mirror::mirror_client::MirrorClient;
@@ -21,14 +21,14 @@ const SETTINGS: [(&str, &str); 4] = [
     ("LOGD_MIRROR__OFFSET_SYNC_INTERVAL_MS", "300"),
 ];
 
-pub fn start(seeds: &str, settings: &[(&str, &str)]) -> Member {
-    let broker = Member::begin_set(place(), seeds, "", &[&SETTINGS, settings].concat());
+pub fn start(seeds: &str, settings: &[(&str, &str)]) -> Broker {
+    let broker = Broker::spawn_with(free_addresses(), seeds, &[&SETTINGS, settings].concat());
     broker.wait();
     broker
 }
 
 /// A broker whose topics have one partition with the offsets 0..5.
-pub async fn source_with(topics: &[&str], settings: &[(&str, &str)]) -> Member {
+pub async fn source_with(topics: &[&str], settings: &[(&str, &str)]) -> Broker {
     let source = start("", settings);
     for topic in topics {
         source.create(topic, &[&[1]]).await;
@@ -64,7 +64,7 @@ pub fn status_request() -> StatusRequest {
 
 /// A broker with the link's file.
 pub struct Target {
-    pub broker: Member,
+    pub broker: Broker,
     pub channel: Channel,
     config_dir: tempfile::TempDir,
 }
@@ -181,7 +181,7 @@ impl Target {
     }
 
     /// Waits for the source's end offset, then compares bytes and transaction outcomes.
-    pub async fn assert_mirrors(&self, source: &Member, topic: &str) {
+    pub async fn assert_mirrors(&self, source: &Broker, topic: &str) {
         let expected = read_all(source, topic, 1 << 20).await;
         self.until_end(topic, offset_at(source, topic, LATEST).await)
             .await;
@@ -224,34 +224,34 @@ impl Target {
     }
 }
 
-pub fn admin(broker: &Member) -> Admin {
+pub fn admin(broker: &Broker) -> Admin {
     crate::secure_cluster::client(&[broker.kafka], None).admin()
 }
 
 pub const EARLIEST: i64 = -2;
 pub const LATEST: i64 = -1;
 
-pub async fn offset_at(leader: &Member, topic: &str, timestamp: i64) -> i64 {
+pub async fn offset_at(leader: &Broker, topic: &str, timestamp: i64) -> i64 {
     let list = async || listed(&mut leader.connect().await, topic, timestamp, 8).await;
     until_seen("a leader", list, |found| found.error_code == 0)
         .await
         .offset
 }
 
-pub async fn delete_records(broker: &Member, topic: &str, before: i64) {
+pub async fn delete_records(broker: &Broker, topic: &str, before: i64) {
     admin(broker)
         .delete_records(topic, &[(0, before)].into())
         .await
         .expect("deleted");
 }
 
-pub async fn produce_error(leader: &Member, topic: &str) -> ErrorCode {
+pub async fn produce_error(leader: &Broker, topic: &str) -> ErrorCode {
     let request = produce(topic, -1, 30_000, vec![fresh_batch()]);
     ErrorCode::from_code(produced(&mut leader.connect().await, &request).await[0].error_code)
 }
 
 /// For the first partition of `t`, like [`committed`].
-pub async fn commit(broker: &Member, group: &str, offset: i64) {
+pub async fn commit(broker: &Broker, group: &str, offset: i64) {
     let offset = CommittedOffset {
         topic: "t".into(),
         partition: 0,
@@ -264,7 +264,7 @@ pub async fn commit(broker: &Member, group: &str, offset: i64) {
         .expect("a commit");
 }
 
-pub async fn committed(broker: &Member, group: &str) -> Option<i64> {
+pub async fn committed(broker: &Broker, group: &str) -> Option<i64> {
     let found = admin(broker)
         .group_offsets(group)
         .await
@@ -274,7 +274,7 @@ pub async fn committed(broker: &Member, group: &str) -> Option<i64> {
     Some(found.offset)
 }
 
-pub async fn until_committed(broker: &Member, group: &str, offset: i64) {
+pub async fn until_committed(broker: &Broker, group: &str, offset: i64) {
     until_seen(
         &format!("offset {offset} of {group}"),
         || committed(broker, group),

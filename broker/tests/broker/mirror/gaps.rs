@@ -20,7 +20,7 @@ fn keyed(mut batch: BatchBuilder, keys: &str, value_bytes: usize) -> Bytes {
     batch.build().expect("a batch")
 }
 
-async fn until_offsets(broker: &Member, topic: &str, expected: &[i64]) {
+async fn until_offsets(broker: &Broker, topic: &str, expected: &[i64]) {
     let offsets = async || {
         let mut offsets = Vec::new();
         for (_, batch, _) in read_all(broker, topic, 1 << 20).await {
@@ -37,7 +37,7 @@ async fn until_offsets(broker: &Member, topic: &str, expected: &[i64]) {
 }
 
 /// The checks of `logctl debug verify`. Returns how many entries span a gap.
-fn verify_disk(broker: &mut Member) -> usize {
+fn verify_disk(broker: &mut Broker) -> usize {
     broker.kill();
     let directory = Directory::open(Arc::new(RealFs), broker.data.path(), IfRunning::ReadAnyway)
         .expect("it opens");

@@ -12,7 +12,7 @@ use logd_proto::record_batch::BatchBuilder;
 use logd_proto::{ErrorCode, message};
 use tonic::Code;
 
-async fn has_topic(broker: &Member, name: &str) -> bool {
+async fn has_topic(broker: &Broker, name: &str) -> bool {
     let topics = admin(broker).list_topics().await.expect("the topics");
     topics.iter().any(|topic| topic.name == name)
 }
@@ -46,7 +46,9 @@ async fn check_and_create_name_what_is_in_the_way() {
     assert!(refused.message().contains("level 14"), "{refused}");
 
     target.broker.kill();
-    target.broker.set(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "0")]);
+    target
+        .broker
+        .set_all(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "0")]);
     target.broker.restart();
     target.create(everything()).await;
     for (name, topics, expected) in [
@@ -132,7 +134,7 @@ async fn a_topic_that_joins_a_prepared_link_is_prepared() {
     );
 }
 
-async fn epoch_end(leader: &Member, leader_epoch: i32) -> (i32, i64) {
+async fn epoch_end(leader: &Broker, leader_epoch: i32) -> (i32, i64) {
     let partitions = vec![message!(OffsetForLeaderPartition { leader_epoch })];
     let topics = vec![message!(OffsetForLeaderTopic {
         topic: "t".into(),

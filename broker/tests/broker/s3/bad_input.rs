@@ -3,7 +3,7 @@
 use super::client::{Key, Reply, sha256_base64, sha256_hex, write};
 use super::objects::delete_many;
 use super::{OneBroker, data, operator};
-use crate::common::members::until_seen;
+use crate::common::until_seen;
 use logd_proto::rpc::s3::DescribeBucketRequest;
 use tokio::io::AsyncWriteExt;
 

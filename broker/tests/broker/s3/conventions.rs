@@ -2,7 +2,7 @@
 
 use super::client::{Key, S3, sha256_hex};
 use super::{OneBroker, create_bucket, operator};
-use crate::common::members::{Member, place, until_seen};
+use crate::common::{Broker, free_addresses, until_seen};
 use crate::secure_cluster::code;
 use logd_proto::rpc::s3::{CreateBucketRequest, DescribeBucketRequest};
 use tonic::Code;
@@ -57,7 +57,7 @@ async fn no_bucket_is_created_that_would_make_its_endpoint_ambiguous() {
     );
 }
 
-async fn create_as_operator(member: &Member, name: &str) -> Code {
+async fn create_as_operator(member: &Broker, name: &str) -> Code {
     let request = CreateBucketRequest {
         name: name.into(),
         max_bytes: None,
@@ -75,7 +75,7 @@ async fn a_host_name_in_use_at_another_broker_is_protected_from_level_15() {
         let held = [("LOGD_NODE__FEATURE_LEVEL_MAX", level)];
         let broker = OneBroker::start(&held).await;
         assert_eq!(list_through(&broker.s3, "logd.prod.test").await, "200");
-        let other = Member::begin_set(place(), &broker.member.rpc.to_string(), "", &held);
+        let other = Broker::spawn_with(free_addresses(), &broker.member.rpc.to_string(), &held);
         other.wait();
         let describe = async || {
             let request = DescribeBucketRequest { name: "box".into() };

@@ -4,8 +4,7 @@ use super::client::{Reply, write};
 use super::{
     MASTER_SECRET, OneBroker, create_key, data, key_file, operator, settings, try_create_key,
 };
-use crate::common::free_port;
-use crate::common::members::{Member, place, until, until_seen};
+use crate::common::{Broker, free_addresses, free_port, until, until_seen};
 use crate::secure_cluster::code;
 use logd_proto::rpc::s3::*;
 use tonic::Code;
@@ -62,7 +61,7 @@ async fn access_keys_wait_for_their_feature_level() {
     let key_file = key_file(MASTER_SECRET);
     let mut settings = settings(free_port(), &key_file);
     settings.push(("LOGD_NODE__FEATURE_LEVEL_MAX", "8".into()));
-    let member = Member::begin_set(place(), "", "", &settings);
+    let member = Broker::spawn_with(free_addresses(), "", &settings);
     member.wait();
     let mut operator = operator(&member).await;
     let create = async || try_create_key(&mut operator, "ann").await.unwrap_err();

@@ -8,8 +8,7 @@ mod multipart;
 mod objects;
 mod secured;
 
-use crate::common::members::{Member, place, until_seen};
-use crate::common::{free_port, grpc};
+use crate::common::{Broker, free_addresses, free_port, grpc, until_seen};
 use client::{Key, S3};
 use logd_proto::rpc::s3::CreateAccessKeyRequest;
 use logd_proto::rpc::s3::s3_admin_client::S3AdminClient;
@@ -41,7 +40,7 @@ fn data(length: usize) -> Vec<u8> {
     data
 }
 
-async fn operator(member: &Member) -> S3AdminClient<Channel> {
+async fn operator(member: &Broker) -> S3AdminClient<Channel> {
     let connected = S3AdminClient::connect(grpc::endpoint(member.rpc)).await;
     connected.expect("it accepts")
 }
@@ -71,7 +70,7 @@ async fn create_bucket(s3: &S3, path: &str) {
 
 /// An unsecured broker with the bucket `box`.
 struct OneBroker {
-    member: Member,
+    member: Broker,
     /// Signs with a key.
     s3: S3,
     key_file: NamedTempFile,
@@ -82,7 +81,7 @@ impl OneBroker {
         let (address, key_file) = (free_port(), key_file(MASTER_SECRET));
         let mut settings = settings(address, &key_file);
         settings.extend(more.iter().map(|(name, value)| (*name, (*value).into())));
-        let member = Member::begin_set(place(), "", "", &settings);
+        let member = Broker::spawn_with(free_addresses(), "", &settings);
         member.wait();
         let s3 = S3 {
             address,

@@ -3,10 +3,9 @@
 use super::client::{Reply, S3, write};
 use super::{MASTER_SECRET, create_bucket, create_key, data, key_file, settings, try_create_key};
 use crate::common::access::{ACLS_VERSION, ALLOW, DENY};
-use crate::common::free_port;
-use crate::common::members::{Member, place, until, until_seen};
 use crate::common::pki::{ADMIN, Pki, connect, tls};
 use crate::common::requests::ask;
+use crate::common::{Broker, free_addresses, free_port, until, until_seen};
 use crate::secure_cluster::{channel, client, code, operator, seeds};
 use crate::zookeeper::secured::rule;
 use logd::access::Operation;
@@ -24,7 +23,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 struct SecuredCluster {
-    members: Vec<Member>,
+    members: Vec<Broker>,
     ports: Vec<SocketAddr>,
     pki: Pki,
     _key_file: NamedTempFile,
@@ -34,7 +33,7 @@ impl SecuredCluster {
     /// With the buckets `box` and `other`. Returns a super user's client too.
     async fn start(brokers: usize, more: &[(&'static str, &str)]) -> (Self, S3) {
         let (pki, key_file) = (Pki::new(), key_file(MASTER_SECRET));
-        let places: Vec<_> = (0..brokers).map(|_| place()).collect();
+        let places: Vec<_> = (0..brokers).map(|_| free_addresses()).collect();
         let ports: Vec<_> = (0..brokers).map(|_| free_port()).collect();
         let begin = |index: usize| {
             let mut settings = settings(ports[index], &key_file);
@@ -42,10 +41,10 @@ impl SecuredCluster {
             let audit_file = pki.path(&format!("audit-{index}"));
             settings.push(("LOGD_LOG__AUDIT_FILE", audit_file.display().to_string()));
             settings.extend(more.iter().map(|(name, value)| (*name, (*value).into())));
-            Member::begin_set(places[index], &seeds(&places), "", &settings)
+            Broker::spawn_with(places[index], &seeds(&places), &settings)
         };
         let members: Vec<_> = (0..brokers).map(begin).collect();
-        members.iter().for_each(Member::wait);
+        members.iter().for_each(Broker::wait);
         let cluster = Self {
             members,
             ports,

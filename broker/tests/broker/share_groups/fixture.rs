@@ -1,8 +1,7 @@
 //! A broker with a queue, and share group members that speak the wire protocol.
 
-use crate::common::Broker;
-use crate::common::members::until_seen;
 use crate::common::requests::*;
+use crate::common::{Broker, until_seen};
 use logd_proto::messages::*;
 use logd_proto::record_batch::BatchBuilder;
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};

@@ -1,8 +1,7 @@
 //! Brokers that share a bucket.
 
-use crate::common::grpc;
-use crate::common::members::{Member, place, until_seen};
 pub use crate::common::partition::*;
+use crate::common::{Broker, free_addresses, grpc, until_seen};
 use logd_proto::rpc::backup::backup_client::BackupClient;
 use logd_proto::rpc::backup::*;
 use std::path::{Path, PathBuf};
@@ -41,8 +40,8 @@ impl Bucket {
     }
 
     /// A new cluster, by node ID.
-    pub async fn cluster(&self, brokers: usize, settings: &[(&str, &str)]) -> Vec<Member> {
-        let (url, first) = (self.url(), place());
+    pub async fn cluster(&self, brokers: usize, settings: &[(&str, &str)]) -> Vec<Broker> {
+        let (url, first) = (self.url(), free_addresses());
         let usual = [
             ("LOGD_REMOTE__URL", url.as_str()),
             ("LOGD_REMOTE__UPLOAD_INTERVAL_MS", "200"),
@@ -51,17 +50,13 @@ impl Bucket {
             ("LOGD_TOPICS__TRANSACTIONS_PARTITIONS", "1"),
         ];
         let start = |place| {
-            let member = Member::begin_set(
-                place,
-                &first[2].to_string(),
-                "",
-                &[&usual, settings].concat(),
-            );
+            let member =
+                Broker::spawn_with(place, &first[2].to_string(), &[&usual, settings].concat());
             member.wait();
             member
         };
         let members: Vec<_> = std::iter::once(first)
-            .chain((1..brokers).map(|_| place()))
+            .chain((1..brokers).map(|_| free_addresses()))
             .map(start)
             .collect();
         for member in &members {
@@ -76,7 +71,7 @@ impl Bucket {
         members
     }
 
-    pub async fn broker(&self, settings: &[(&str, &str)]) -> Member {
+    pub async fn broker(&self, settings: &[(&str, &str)]) -> Broker {
         self.cluster(1, settings).await.remove(0)
     }
 
@@ -108,14 +103,14 @@ impl Bucket {
     }
 }
 
-pub async fn admin(broker: &Member) -> BackupClient<Channel> {
+pub async fn admin(broker: &Broker) -> BackupClient<Channel> {
     BackupClient::connect(grpc::endpoint(broker.rpc))
         .await
         .expect("it accepts")
 }
 
 /// `None` while the broker starts.
-async fn status(broker: &Member, upload: bool) -> Option<StatusResponse> {
+async fn status(broker: &Broker, upload: bool) -> Option<StatusResponse> {
     let (mut admin, request) = (admin(broker).await, StatusRequest::default());
     let response = if upload {
         admin.upload(request).await
@@ -126,7 +121,7 @@ async fn status(broker: &Member, upload: bool) -> Option<StatusResponse> {
 }
 
 pub async fn until_status(
-    broker: &Member,
+    broker: &Broker,
     what: &str,
     so: impl Fn(&StatusResponse) -> bool,
 ) -> StatusResponse {
@@ -140,7 +135,7 @@ pub async fn until_status(
 }
 
 pub async fn until_partition(
-    broker: &Member,
+    broker: &Broker,
     topic: &str,
     what: &str,
     so: impl Fn(&PartitionStatus) -> bool,
@@ -154,7 +149,7 @@ pub async fn until_partition(
         .expect("the partition")
 }
 
-pub async fn back_up(broker: &Member) {
+pub async fn back_up(broker: &Broker) {
     let is_current = |status: &StatusResponse| {
         let is_uploaded = |p: &PartitionStatus| {
             p.leader.is_some()
@@ -173,7 +168,7 @@ pub async fn back_up(broker: &Member) {
 }
 
 /// Waits until a broker has at most the last segment of a tiered topic.
-pub async fn until_offloaded(broker: &Member, topic: &str) {
+pub async fn until_offloaded(broker: &Broker, topic: &str) {
     back_up(broker).await;
     let id = broker.topic_id(topic).await;
     let has_records = |file: &&PathBuf| file.metadata().is_ok_and(|file| file.len() > 0);
@@ -183,7 +178,7 @@ pub async fn until_offloaded(broker: &Member, topic: &str) {
 
 /// Restores a topic, or the cluster for an empty name, and waits for the end.
 pub async fn restore(
-    broker: &Member,
+    broker: &Broker,
     from: &str,
     topic: &str,
     new_name: &str,

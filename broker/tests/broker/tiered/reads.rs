@@ -1,10 +1,9 @@
 //! What clients get from the remote tier.
 
 use super::fixture::*;
-use crate::common::members::{Member, until_seen};
-use crate::common::metric;
 use crate::common::requests::*;
 use crate::common::transactional::{Hand, Rules};
+use crate::common::{Broker, metric, until_seen};
 use crate::share_groups::fixture as share;
 use logd_proto::messages::*;
 use logd_proto::rpc::backup::{StatusResponse, VerifyRequest};
@@ -18,7 +17,7 @@ fn is_lost(status: &StatusResponse) -> bool {
 }
 
 /// Two producers' overlapping transactions, which span objects and segments.
-pub async fn write_transactions(broker: &Member, topic: &str) {
+pub async fn write_transactions(broker: &Broker, topic: &str) {
     let mut long = Hand::begin(broker.kafka, "long", Rules::Old).await;
     let mut short = Hand::begin(broker.kafka, "short", Rules::Old).await;
     for n in 1..=12 {
@@ -37,7 +36,7 @@ pub async fn write_transactions(broker: &Member, topic: &str) {
 }
 
 /// The answers to ListOffsets for the batches' times, and to OffsetForLeaderEpoch for their epochs.
-async fn lookups(broker: &Member, batches: &[ReadBatch]) -> Vec<(i64, i32)> {
+async fn lookups(broker: &Broker, batches: &[ReadBatch]) -> Vec<(i64, i32)> {
     let (mut socket, mut answers) = (broker.connect().await, Vec::new());
     for time in batches
         .iter()

@@ -2,9 +2,8 @@
 
 use super::fixture::*;
 use super::restore::{markers, write_overlapping_transactions};
-use crate::common::members::{Member, until_seen};
-use crate::common::metric;
 use crate::common::requests::{ask, listed};
+use crate::common::{Broker, metric, until_seen};
 use logd_proto::message;
 use logd_proto::messages::FindCoordinatorRequest;
 use logd_proto::rpc::admin::RecoverPartitionRequest;
@@ -32,7 +31,7 @@ async fn a_new_replica_copies_the_local_part_without_the_bucket() {
 }
 
 /// Makes broker 1 the transaction coordinator, with replicas that outlive brokers 2 and 3.
-async fn pin_coordinator(broker: &Member) {
+async fn pin_coordinator(broker: &Broker) {
     const TOPIC: &str = "__transaction_state";
     let find = message!(FindCoordinatorRequest {
         key_type: 1,
@@ -46,7 +45,7 @@ async fn pin_coordinator(broker: &Member) {
     };
     until_seen("a coordinator", coordinator, |code| *code == 0).await;
     assert_eq!(broker.reassign(TOPIC, 0, Some(&[1, 4, 5])).await, 0);
-    until_seen("the move", || broker.moving(), Vec::is_empty).await;
+    until_seen("the move", || broker.reassignments(), Vec::is_empty).await;
     let elect = async || {
         broker.elect(Some((TOPIC, 0))).await;
         broker.describe(TOPIC).await[0].leader
@@ -54,7 +53,7 @@ async fn pin_coordinator(broker: &Member) {
     until_seen("the preferred leader", elect, |leader| *leader == 1).await;
 }
 
-async fn recover(broker: &Member, topic: &str) -> Result<(), String> {
+async fn recover(broker: &Broker, topic: &str) -> Result<(), String> {
     let request = RecoverPartitionRequest {
         topic: topic.into(),
         accept_data_loss: true,
@@ -106,7 +105,7 @@ async fn a_forced_recovery_keeps_what_the_bucket_or_the_survivor_has() {
     back_up(&cluster[0]).await;
     let behind = read_all(&cluster[0], "behind", 1 << 20).await;
     let current = read_all(&cluster[0], "current", 1 << 20).await;
-    cluster[..2].iter_mut().for_each(Member::kill);
+    cluster[..2].iter_mut().for_each(Broker::kill);
     bucket.set_mounted(false);
     cluster[survivor].restart();
     let survivor = &cluster[survivor];
@@ -165,7 +164,7 @@ async fn a_forced_recovery_keeps_what_the_bucket_or_the_survivor_has() {
     recover(survivor, "backed-up").await.unwrap();
     alter(survivor, "backed-up", &[BACKUP]).await.unwrap();
     assert_eq!(write(survivor, "backed-up", batches(1)).await, 20);
-    until_seen("new replicas", || survivor.moving(), Vec::is_empty).await;
+    until_seen("new replicas", || survivor.reassignments(), Vec::is_empty).await;
     back_up(survivor).await;
     let other = bucket.broker(&[]).await;
     for topic in ["behind", "backed-up"] {

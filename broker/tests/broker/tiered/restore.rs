@@ -2,9 +2,9 @@
 
 use super::fixture::*;
 use super::reads::write_transactions;
-use crate::common::members::{Member, until_seen};
 use crate::common::requests::*;
 use crate::common::transactional::{Hand, Rules, again};
+use crate::common::{Broker, until_seen};
 use crate::share_groups::fixture as share;
 use bytes::Bytes;
 use logd_proto::messages::*;
@@ -14,7 +14,7 @@ use logd_proto::{ErrorCode, message};
 use tonic::Code;
 
 /// An aborted and a committed transaction, whose markers follow the record of the open one that is returned.
-pub async fn write_overlapping_transactions(broker: &Member, topic: &str) -> Hand {
+pub async fn write_overlapping_transactions(broker: &Broker, topic: &str) -> Hand {
     let mut producers = Vec::new();
     for id in ["aborts", "commits", "stays open"] {
         let mut producer = Hand::begin(broker.kafka, id, Rules::Old).await;
@@ -36,8 +36,8 @@ pub fn markers(batches: &[ReadBatch]) -> Vec<bool> {
         .collect()
 }
 
-async fn leader_of<'a>(cluster: &'a [Member], topic: &str) -> &'a Member {
-    let is_settled = |all: &Vec<crate::common::members::PartitionView>| {
+async fn leader_of<'a>(cluster: &'a [Broker], topic: &str) -> &'a Broker {
+    let is_settled = |all: &Vec<crate::common::PartitionView>| {
         all.first()
             .is_some_and(|p| p.is_whole() && p.leader == p.replicas[0])
     };
@@ -122,7 +122,7 @@ fn keyed(key: &str, value: Option<&[u8]>) -> Bytes {
     batch.build().expect("a batch")
 }
 
-async fn keys(broker: &Member, topic: &str) -> Vec<String> {
+async fn keys(broker: &Broker, topic: &str) -> Vec<String> {
     let mut keys = Vec::new();
     for (_, batch, _) in read_all(broker, topic, 1 << 20).await {
         let records = Records::open(&batch, 0).expect("records");
@@ -208,12 +208,12 @@ async fn a_cluster_restore_survives_a_restart_and_reaches_every_replica() {
                 .all(|r| r.errors.concat().contains("is missing"))
     })
     .await;
-    cluster.iter_mut().for_each(Member::kill);
+    cluster.iter_mut().for_each(Broker::kill);
     objects
         .iter()
         .for_each(|path| std::fs::rename(path.with_extension("away"), path).unwrap());
-    cluster.iter_mut().for_each(Member::begin_again);
-    cluster.iter().for_each(Member::wait);
+    cluster.iter_mut().for_each(Broker::respawn);
+    cluster.iter().for_each(Broker::wait);
     until_status(&cluster[0], "the restore", |status| {
         status.restores.is_empty()
     })
@@ -223,7 +223,7 @@ async fn a_cluster_restore_survives_a_restart_and_reaches_every_replica() {
         let mut replicas = cluster[0].describe(topic).await.remove(0).replicas;
         replicas.rotate_left(1);
         assert_eq!(cluster[0].reassign(topic, 0, Some(&replicas[..2])).await, 0);
-        until_seen("the move", || cluster[0].moving(), Vec::is_empty).await;
+        until_seen("the move", || cluster[0].reassignments(), Vec::is_empty).await;
         assert_has(leader_of(&cluster, topic).await, topic, batches).await;
     }
     assert_eq!(

@@ -1,8 +1,8 @@
 //! What is deleted from each tier, and when nothing may be.
 
 use super::fixture::*;
-use crate::common::members::{Member, place, until_seen};
 use crate::common::requests::*;
+use crate::common::{Broker, free_addresses, until_seen};
 use logd_proto::rpc::backup::{StatusRequest, VerifyRequest};
 
 const SHORT_DELAY: [(&str, &str); 1] = [("LOGD_REMOTE__DELETE_DELAY_MS", "1000")];
@@ -135,7 +135,11 @@ async fn damaged_objects_are_uploaded_again_before_their_records_are_dropped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn uploads_need_a_bucket_the_feature_level_and_the_pinned_url() {
     let (bucket, other) = (Bucket::new(), Bucket::new());
-    let mut broker = Member::begin_set(place(), "", "", &[("LOGD_NODE__FEATURE_LEVEL_MAX", "12")]);
+    let mut broker = Broker::spawn_with(
+        free_addresses(),
+        "",
+        &[("LOGD_NODE__FEATURE_LEVEL_MAX", "12")],
+    );
     broker.wait();
     broker.create("t", &[&[1]]).await;
     for (cause, remedy) in [
@@ -148,12 +152,12 @@ async fn uploads_need_a_bucket_the_feature_level_and_the_pinned_url() {
         }
         assert!(bucket.objects("probe").is_empty());
         broker.kill();
-        broker.set(&[remedy]);
+        broker.set_all(&[remedy]);
         broker.restart();
     }
     back_up(&broker).await;
     broker.kill();
-    broker.set(&[("LOGD_REMOTE__URL", other.url())]);
+    broker.set_all(&[("LOGD_REMOTE__URL", other.url())]);
     broker.restart();
     alter(&broker, "t", &TIERED).await.unwrap();
     write(&broker, "t", batches(10)).await;

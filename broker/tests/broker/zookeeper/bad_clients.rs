@@ -2,9 +2,8 @@
 
 use super::client::{Client, get, new_session, read_frame, set};
 use super::{Ensemble, broker};
-use crate::common::members::until;
-use crate::common::metric;
 use crate::common::requests::{self, fresh_batch, produce, produced};
+use crate::common::{metric, until};
 use bytes::BytesMut;
 use logd_proto::zookeeper::{CreateMode, ErrorCode, REQUEST_BYTES_MAX, Request};
 use std::net::SocketAddr;

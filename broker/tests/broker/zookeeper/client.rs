@@ -1,7 +1,6 @@
 //! A ZooKeeper client for tests. It never pings or reconnects by itself.
 
-use crate::common::PATIENCE;
-use crate::common::members::until_seen;
+use crate::common::{PATIENCE, until_seen};
 use bytes::{Bytes, BytesMut};
 use logd_proto::zookeeper::{
     Acl, ConnectRequest, ConnectResponse, Create, CreateMode, CreateVariant, ErrorCode, Reply,

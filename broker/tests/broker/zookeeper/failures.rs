@@ -2,9 +2,8 @@
 
 use super::client::{Client, SESSION_TIMEOUT_MS, create, new_session, set};
 use super::{Ensemble, broker, settings};
-use crate::common::members::until_seen;
 use crate::common::requests::{self, SET, alter_or_try, ask, fresh_batch, produce, produced};
-use crate::common::{Broker, free_port};
+use crate::common::{Broker, free_port, until_seen};
 use logd::tree::TOPIC;
 use logd_proto::message;
 use logd_proto::messages::MetadataRequest;

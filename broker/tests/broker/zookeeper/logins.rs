@@ -3,10 +3,9 @@
 use super::client::{Client, command, create, get, new_session};
 use super::secured::{SecuredEnsemble, auth, password, subtree};
 use crate::acls_and_users::upsertion;
-use crate::common::members::until_seen;
-use crate::common::metric;
 use crate::common::pki::ADMIN;
 use crate::common::requests::{SET, alter_or_try, ask};
+use crate::common::{metric, until_seen};
 use logd::access::Operation;
 use logd_proto::message;
 use logd_proto::messages::AlterUserScramCredentialsRequest;

@@ -10,8 +10,7 @@ mod private_topic;
 mod relay;
 pub mod secured;
 
-use crate::common::members::{Member, place, until_seen};
-use crate::common::{Broker, free_port};
+use crate::common::{Broker, free_addresses, free_port, until_seen};
 use client::{Client, SESSION_TIMEOUT_MS, command};
 use std::net::SocketAddr;
 
@@ -47,17 +46,17 @@ pub async fn broker(more: &[(&'static str, &str)]) -> (Broker, SocketAddr) {
 
 /// A cluster whose brokers all have the port. `members` and `ports` have the same order.
 pub struct Ensemble {
-    pub members: Vec<Member>,
+    pub members: Vec<Broker>,
     pub ports: Vec<SocketAddr>,
 }
 
 impl Ensemble {
     pub async fn start(brokers: usize, more: &[(&'static str, &str)]) -> Self {
-        let places: Vec<_> = (0..brokers).map(|_| place()).collect();
+        let places: Vec<_> = (0..brokers).map(|_| free_addresses()).collect();
         let ports: Vec<_> = (0..brokers).map(|_| free_port()).collect();
         let seeds: Vec<_> = places.iter().map(|place| place[2].to_string()).collect();
         let begin =
-            |(place, port)| Member::begin_set(place, &seeds.join(","), "", &settings(port, more));
+            |(place, port)| Broker::spawn_with(place, &seeds.join(","), &settings(port, more));
         let members: Vec<_> = places.into_iter().zip(ports.clone()).map(begin).collect();
         for (member, port) in members.iter().zip(&ports) {
             member.wait();

@@ -2,9 +2,8 @@
 
 use super::client::{Client, command, get, new_session, set};
 use super::{LISTEN, broker, settings};
-use crate::common::members::{until, until_seen};
 use crate::common::requests::{self, SET, alter_or_try, ask, described};
-use crate::common::{Broker, LOG, free_port};
+use crate::common::{Broker, LOG, free_port, until, until_seen};
 use logd_proto::message;
 use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use logd_proto::messages::{AlterClientQuotasRequest, MetadataRequest};

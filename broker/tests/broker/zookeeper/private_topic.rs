@@ -3,10 +3,9 @@
 use super::client::{Client, Socket};
 use super::secured::SecuredEnsemble;
 use super::{LISTEN, broker};
-use crate::common::members::{Member, place, until_seen};
 use crate::common::pki::ADMIN;
 use crate::common::requests::*;
-use crate::common::{Broker, free_port};
+use crate::common::{Broker, free_addresses, free_port, until_seen};
 use logd_proto::messages::*;
 use logd_proto::zookeeper::CreateMode;
 use logd_proto::{ErrorCode, message};
@@ -85,8 +84,8 @@ async fn only_super_users_fetch_or_delete_it_also_after_the_service_is_turned_of
         "the service is running"
     );
 
-    let turn_off = |member: &mut Member| {
-        member.set(&[(LISTEN, "")]);
+    let turn_off = |member: &mut Broker| {
+        member.set_all(&[(LISTEN, "")]);
         member.restart();
     };
     ensemble.members[relay].kill();
@@ -121,7 +120,11 @@ async fn only_super_users_fetch_or_delete_it_also_after_the_service_is_turned_of
 
 #[tokio::test]
 async fn a_broker_without_the_ports_reserves_the_names_of_another_brokers_services() {
-    let (places, s3, zookeeper) = ([place(), place()], free_port(), free_port());
+    let (places, s3, zookeeper) = (
+        [free_addresses(), free_addresses()],
+        free_port(),
+        free_port(),
+    );
     let seeds = format!("{},{}", places[0][2], places[1][2]);
     let mut ports = vec![(LISTEN, zookeeper.to_string())];
     let mut names = vec![TREE];
@@ -133,10 +136,10 @@ async fn a_broker_without_the_ports_reserves_the_names_of_another_brokers_servic
         names.extend(["__object_index", "__object_data"]);
     }
     let members = [
-        Member::begin_set(places[0], &seeds, "", &ports),
-        Member::begin_with(places[1], &seeds, ""),
+        Broker::spawn_with(places[0], &seeds, &ports),
+        Broker::spawn(places[1], &seeds),
     ];
-    members.iter().for_each(Member::wait);
+    members.iter().for_each(Broker::wait);
     let both = async || members[1].brokers().await.len();
     until_seen("both brokers", both, |count| *count == 2).await;
     let socket = &mut members[1].connect().await;

@@ -2,8 +2,7 @@
 
 use super::client::{Client, command, create, get, set};
 use super::{Ensemble, LISTEN, broker, settings};
-use crate::common::members::{Member, place, until, until_seen};
-use crate::common::{free_port, grpc, metric};
+use crate::common::{Broker, free_addresses, free_port, grpc, metric, until, until_seen};
 use futures_util::future::join_all;
 use logd_client::coordination::{NewNode, Session};
 use logd_proto::rpc::tunnel::tunnel_client::TunnelClient;
@@ -161,16 +160,20 @@ async fn a_leader_that_hung_loses_its_relays_and_answers_no_ping() {
 
 #[tokio::test]
 async fn a_leader_without_the_port_serves_relayed_clients() {
-    let (ports, seed) = ([free_port(), free_port()], place());
-    let mut first = Member::begin_set(seed, "", "", &settings(ports[0], &[]));
+    let (ports, seed) = ([free_port(), free_port()], free_addresses());
+    let mut first = Broker::spawn_with(seed, "", &settings(ports[0], &[]));
     let mut client = Client::connect(ports[0]).await;
     client.create("/a", b"x", CreateMode::EPHEMERAL).await;
     first.kill();
-    first.set(&[(LISTEN, "")]);
+    first.set_all(&[(LISTEN, "")]);
     first.restart();
     assert!(std::net::TcpStream::connect(ports[0]).is_err());
 
-    let _second = Member::begin_set(place(), &seed[2].to_string(), "", &settings(ports[1], &[]));
+    let _second = Broker::spawn_with(
+        free_addresses(),
+        &seed[2].to_string(),
+        &settings(ports[1], &[]),
+    );
     let mut client = client.resume(ports[1]).await;
     assert_eq!(client.data("/a").await.expect("the data"), "x");
 

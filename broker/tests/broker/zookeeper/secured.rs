@@ -3,10 +3,9 @@
 use super::client::{Client, command_on, new_session};
 use super::settings;
 use crate::common::access::{ACLS_VERSION, ALLOW, LITERAL, PREFIXED};
-use crate::common::members::{Member, place, until, until_seen};
 use crate::common::pki::{ADMIN, Pki, connect, tls};
 use crate::common::requests::ask;
-use crate::common::{PATIENCE, free_port};
+use crate::common::{Broker, PATIENCE, free_addresses, free_port, until, until_seen};
 use crate::secure_cluster::{client, seeds};
 use logd::access::{Kind, Operation};
 use logd_client::{Admin, Tls};
@@ -21,7 +20,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 pub struct SecuredEnsemble {
-    pub members: Vec<Member>,
+    pub members: Vec<Broker>,
     pub ports: Vec<SocketAddr>,
     /// The indexes of the brokers that have not been killed.
     pub alive: Vec<usize>,
@@ -62,7 +61,10 @@ pub fn subtree(user: &str, operation: Operation, path: &str) -> Vec<AclCreation>
 impl SecuredEnsemble {
     /// `users` have their [`password`].
     pub async fn start(users: &[&str], more: &[(&'static str, &str)]) -> Self {
-        let (pki, places) = (Pki::new(), [place(), place(), place()]);
+        let (pki, places) = (
+            Pki::new(),
+            [free_addresses(), free_addresses(), free_addresses()],
+        );
         let ports = vec![free_port(), free_port(), free_port()];
         let begin = |index: usize| {
             let mut settings = settings(ports[index], more);
@@ -73,10 +75,10 @@ impl SecuredEnsemble {
                 "LOGD_AUTH__MECHANISMS",
                 "SCRAM-SHA-512,SCRAM-SHA-256".into(),
             ));
-            Member::begin_set(places[index], &seeds(&places), "", &settings)
+            Broker::spawn_with(places[index], &seeds(&places), &settings)
         };
         let members: Vec<_> = (0..3).map(begin).collect();
-        members.iter().for_each(Member::wait);
+        members.iter().for_each(Broker::wait);
         let alive = vec![0, 1, 2];
         let ensemble = Self {
             members,
