@@ -1,4 +1,4 @@
-"""Runs the shell blocks of docs/ against real brokers, and lists those that a page exempts.
+"""Runs the shell blocks of docs/ against real brokers, checks the output that the pages show, and lists the exempt commands.
 
 Each page has its own processes, a network with only loopback, and system directories that discard writes. Its transcript
 and its brokers' logs are in the scratch directory. Needs root.
@@ -71,10 +71,11 @@ def run_page(name: str) -> None:
     page, home = DOCS / name, Path.cwd()
     environment = {"PATH": f"{home.parent}/bin:{os.environ['PATH']}", "HOME": str(home), "PWD": str(home), "TERM": "xterm", "LANG": "C.UTF-8"}
     environment |= {"NO_COLOR": "1", "AWS_EC2_METADATA_DISABLED": "true"}
-    shell = Shell(page, environment, deque(command.text for command in commands_of(page) if not command.exemption), dict(PLACEHOLDERS))
+    shell = Shell(page, environment, deque(command for command in commands_of(page) if not command.exemption), dict(PLACEHOLDERS))
     try:
         SCENARIOS.get(name, three_brokers)(shell)
         shell.finish()
+        shell.check_outputs()
     except AssertionError as error:
         sys.exit(str(error))
 
@@ -90,14 +91,20 @@ def check_page(name: str, scratch: Path) -> None:
     shutil.rmtree(home)
 
 
+def select_pages(patterns: list[str]) -> list[str]:
+    names = [str(page.relative_to(DOCS)) for page in sorted(DOCS.rglob("*.md"))]
+    assert SCENARIOS.keys() <= set(names), f"scenarios without a page: {SCENARIOS.keys() - set(names)}"
+    for pattern in patterns:
+        assert any(re.search(pattern, name) for name in names), f"no page matches '{pattern}'"
+    return [name for name in names if any(re.search(pattern, name) for pattern in patterns)]
+
+
 def main() -> None:
     parser = driver.parser(__doc__)
     parser.add_argument("--tools", help="the directory that .ci/install printed")
-    parser.add_argument("--only", default="", metavar="REGEX", help="run the pages whose names match")
+    parser.add_argument("--only", nargs="+", action="extend", metavar="REGEX", help="run the pages whose names match one of these")
     options = driver.parse(parser)
-    pages = {str(page.relative_to(DOCS)): commands_of(page) for page in sorted(DOCS.rglob("*.md"))}
-    assert SCENARIOS.keys() <= pages.keys(), f"scenarios without a page: {SCENARIOS.keys() - pages.keys()}"
-    pages = {name: commands for name, commands in pages.items() if re.search(options.only, name)}
+    pages = {name: commands_of(DOCS / name) for name in select_pages(options.only or [""])}
     install_programs(options)
     (options.scratch / "hosts").write_text(HOSTS)
     report = Report()

@@ -10,16 +10,19 @@ import textwrap
 import time
 from collections import deque
 from dataclasses import dataclass, field
+from itertools import groupby, pairwise
 from pathlib import Path
 
 from harness.process import Process
 from harness.report import DEADLINE
 from runner.schedule import BY_NAME
 
+from stages.manual_output import missing_line
+
 BLOCK = re.compile(r"^(?P<marks>(?: *<!--[^\n]*-->\n)*) *```(?P<language>[^\n]*)\n(?P<text>.*?)^ *```$", re.M | re.S)
 MARK = re.compile(r"<!-- (?P<kind>not run|stage (?P<stage>[\w-]+))(?: `(?P<only>[^`]+)`)?: (?P<reason>.+) -->")
 # Any other language is an error, so that a block of `bash` or `console` is not overlooked.
-LANGUAGES = {"sh", "toml", "yaml", "json", "properties", "rust", "java", "go", "python", "sql", "text", "mermaid"}
+LANGUAGES = {"sh", "output", "toml", "yaml", "json", "xml", "ini", "properties", "rust", "java", "go", "python", "sql", "text", "mermaid"}
 PASSWORD = "a-password-for-ci"
 ANSWERS = {r"Password of .+: \Z": PASSWORD, r"\[y/N\] \Z": "y"}
 
@@ -29,15 +32,22 @@ class Command:
     block: int  # the line on which its block begins
     text: str
     exemption: str | None
+    output: str | None  # what the page shows for the whole block
 
 
 def commands_of(page: Path) -> list[Command]:
     text, commands = page.read_text(), []
     blocks = list(BLOCK.finditer(text))
     assert text.count("```") == 2 * len(blocks), f"{page}: a code fence is unmatched, or not at the start of its line"
+    outputs = {
+        block.start(): after
+        for block, after in pairwise(blocks)
+        if (block["language"], after["language"]) == ("sh", "output") and not text[block.end() : after.start()].strip()
+    }
     for block in blocks:
         number = text.count("\n", 0, block.start("text"))
         assert block["language"] in LANGUAGES, f"{page}:{number}: name one of these languages: {sorted(LANGUAGES)}"
+        assert block["language"] != "output" or block in outputs.values(), f"{page}:{number}: an output block must directly follow an sh block"
         if block["language"] != "sh":
             continue
         lines = [line.strip() for line in block["text"].replace("\\\n", "").splitlines() if re.match(r"\s*[^#\s]", line)]
@@ -49,17 +59,18 @@ def commands_of(page: Path) -> list[Command]:
             marked = [line for line in lines if (mark["only"] or "") in line]
             assert marked, f"{page}:{number}: the mark matches no command"
             exemptions |= dict.fromkeys(marked, f"{mark['kind']}: {mark['reason']}")
-        commands += [Command(number, line, exemptions.get(line)) for line in lines]
+        output = outputs[block.start()]["text"] if block.start() in outputs else None
+        commands += [Command(number, line, exemptions.get(line), output) for line in lines]
     return commands
 
 
-def on_terminal(script: str, environment: dict[str, str], interrupt_at: str | None) -> tuple[int, str]:
+def on_terminal(script: str, environment: dict[str, str], interrupt_at: str | None, timeout: float = 2 * DEADLINE) -> tuple[int, str]:
     """Answers prompts, and presses Ctrl-C once the output contains `interrupt_at`. Returns the exit code and the output."""
     terminal, device = pty.openpty()
     termios.tcsetwinsize(device, (50, 200))
     shell = ["setsid", "--ctty", "bash", "-eo", "pipefail", "-c", script]
     process = subprocess.Popen(shell, cwd=environment["PWD"], env=environment, stdin=device, stdout=device, stderr=device)
-    output, deadline = "", time.monotonic() + 2 * DEADLINE
+    output, deadline = "", time.monotonic() + timeout
     try:
         while True:
             assert time.monotonic() < deadline, f"did not finish: {script}\n{output[-1000:]}"
@@ -101,9 +112,11 @@ class Shell:
 
     page: Path
     environment: dict[str, str]
-    pending: deque[str]
+    pending: deque[Command]
     placeholders: dict[str, str] = field(default_factory=dict)
     servers: list[Server] = field(default_factory=list)
+    history: list[tuple[str, str | Path]] = field(default_factory=list)  # each script with its output, or a server's log
+    taken: list[tuple[Command, int]] = field(default_factory=list)  # each command with the length of the history when it left `pending`
 
     def expand(self, line: str) -> str:
         return re.sub(r"\b[A-Z]+(-[A-Z]+)*\b", lambda word: self.placeholders.get(word[0], word[0]), line)
@@ -113,6 +126,7 @@ class Shell:
         print(f"$ {script}", flush=True)
         code, output = on_terminal(f"trap 'env -0 >\"{saved}\"' EXIT\n{script}", self.environment, shows if interrupt else None)
         print(output, flush=True)
+        self.history.append((script, output))
         assert code == status or (interrupt and code == 130), f"exit code {code} instead of {status}: {script}\n{output[-1000:]}"
         assert shows in output, f"the output lacks '{shows}': {script}\n{output[-1000:]}"
         if not interrupt:
@@ -124,30 +138,57 @@ class Shell:
 
     def serve(self, line: str, **variables: str) -> Server:
         print(f"$ {line} &", flush=True)
-        self.servers.append(Server(self.expand(line), self.environment | variables, Path(f"server-{len(self.servers) + 1}.log").resolve()))
+        line, log = self.expand(line), Path(f"server-{len(self.servers) + 1}.log").resolve()
+        self.history.append((line, log))
+        self.servers.append(Server(line, self.environment | variables, log))
         return self.servers[-1].start()
+
+    def next_command(self) -> str:
+        command = self.pending.popleft()
+        self.taken.append((command, len(self.history)))
+        return command.text
 
     def run_until(self, key: str) -> None:
         """Runs the page's commands before the one with the key."""
-        assert any(key in line for line in self.pending), f"the scenario expects a further command with '{key}'"
-        while key not in self.pending[0]:
-            self.run(self.pending.popleft())
+        assert any(key in command.text for command in self.pending), f"the scenario expects a further command with '{key}'"
+        while key not in self.pending[0].text:
+            self.run(self.next_command())
 
     def take(self, key: str) -> str:
         """Returns the command with the key, which the caller must run, after running those before it."""
         self.run_until(key)
-        return self.pending.popleft()
+        return self.next_command()
 
     def extract(self, first: str, last: str) -> list[str]:
         """Removes and returns the commands from one key to another, which the caller must run. Runs nothing."""
-        lines = list(self.pending)
-        start, end = (next(index for index, line in enumerate(lines) if key in line) for key in (first, last))
-        self.pending = deque(lines[:start] + lines[end + 1 :])
-        return lines[start : end + 1]
+        commands = list(self.pending)
+        start, end = (next(index for index, command in enumerate(commands) if key in command.text) for key in (first, last))
+        self.pending.rotate(-start)
+        lines = [self.next_command() for _ in range(start, end + 1)]
+        self.pending.rotate(start)
+        return lines
 
     def finish(self) -> None:
         while self.pending:
-            self.run(self.pending.popleft())
+            self.run(self.next_command())
+
+    def execution_of(self, command: Command, taken_at: int) -> int:
+        """The index in the history of the first script that contains the command. One that the scenario rewrote must be the next to run."""
+        assert taken_at < len(self.history), f"{self.page}:{command.block}: the scenario did not run {command.text}"
+        return next((index for index in range(taken_at, len(self.history)) if self.expand(command.text) in self.history[index][0]), taken_at)
+
+    def check_outputs(self) -> None:
+        """Compares every `output` block with what its commands printed, and reports all that differ."""
+        problems = []
+        in_page_order = sorted(self.taken, key=lambda entry: entry[0].block)
+        for (block, expected), entries in groupby(in_page_order, key=lambda entry: (entry[0].block, entry[0].output)):
+            if expected is None:
+                continue
+            outputs = (self.history[index][1] for index in dict.fromkeys(self.execution_of(*entry) for entry in entries))
+            printed = "\n".join(output.read_text(errors="replace") if isinstance(output, Path) else output for output in outputs)
+            if line := missing_line(expected, printed):
+                problems.append(f"{self.page}:{block}: the output lacks '{line}':\n{printed[-3000:]}")
+        assert not problems, "\n".join(problems)
 
     def example(self, key: str) -> str:
         """The page's first code block that contains the key."""
