@@ -20,11 +20,12 @@ from harness.namespaces import enter_private_network
 from harness.report import Report
 from helm import control_plane
 
-from stages import manual_inline
-from stages.manual_pages import HOSTS, PLACEHOLDERS, SCENARIOS, three_brokers
+from stages import manual_inline, manual_pages, manual_production
+from stages.manual_pages import HOSTS, PLACEHOLDERS, three_brokers
 from stages.manual_shell import Shell, commands_of
 
 DOCS = driver.ROOT / "docs"
+SCENARIOS = manual_pages.SCENARIOS | manual_production.SCENARIOS
 # The shell stays as PID 1, to reap the brokers of `logctl dev`; when it exits, the kernel kills whatever is left.
 NAMESPACE_SETUP = """
 set -e
