@@ -20,12 +20,12 @@ from harness.namespaces import enter_private_network
 from harness.report import Report
 from helm import control_plane
 
-from stages import manual_inline, manual_pages, manual_production
+from stages import manual_guides, manual_inline, manual_pages, manual_production
 from stages.manual_pages import HOSTS, PLACEHOLDERS, three_brokers
 from stages.manual_shell import Shell, commands_of
 
 DOCS = driver.ROOT / "docs"
-SCENARIOS = manual_pages.SCENARIOS | manual_production.SCENARIOS
+SCENARIOS = manual_pages.SCENARIOS | manual_guides.SCENARIOS | manual_production.SCENARIOS
 # The shell stays as PID 1, to reap the brokers of `logctl dev`; when it exits, the kernel kills whatever is left.
 NAMESPACE_SETUP = """
 set -e
@@ -41,19 +41,18 @@ exit
 """
 
 
-def install_programs(options: argparse.Namespace) -> None:
-    directory = options.scratch / "bin"
-    directory.mkdir()
+def install_programs(directory: Path, tools: Path) -> None:
+    """Everything but logd and logctl. The guides need none of it."""
     servers, kubernetes = (
         Path(subprocess.check_output([driver.CI / installer, *packages], text=True).strip())
         for installer, packages in (("stages/manual-install", ()), ("install-conda", control_plane.CONDA_PACKAGES))
     )
-    programs = [Path(options.logd), options.logctl, driver.install("s3", "clients") / "bin/aws", driver.install("helm") / "bin/helm"]
+    programs = [driver.install("s3", "clients") / "bin/aws", driver.install("helm") / "bin/helm"]
     programs += [*servers.glob("usr/*bin/*"), *kubernetes.glob("bin/kube-*"), kubernetes / "bin/etcd"]
     for program in programs:
         (directory / program.name).symlink_to(program)
     scripts = {
-        "kafka-configs.sh": f'exec {shlex.join(java(options.tools or driver.install(".")))} kafka.admin.ConfigCommand "$@"',
+        "kafka-configs.sh": f'exec {shlex.join(java(tools))} kafka.admin.ConfigCommand "$@"',
         "control-plane": f'PYTHONPATH="{driver.CI}" exec "{sys.executable}" -B -m helm.control_plane "$@"',
         "kubectl": f'case " $* " in *" exec "*) exec control-plane "$@" ;; esac\nexec "{kubernetes}/bin/kubectl" "$@"',
         "scp": 'exec /usr/bin/scp -F ssh_config "$@"',
@@ -104,19 +103,28 @@ def main() -> None:
     parser = driver.parser(__doc__)
     parser.add_argument("--tools", help="the directory that .ci/install printed")
     parser.add_argument("--only", nargs="+", action="extend", metavar="REGEX", help="run the pages whose names match one of these")
+    parser.add_argument("--guides", action="store_true", help="run the tutorial and the application guides")
     options = driver.parse(parser)
-    pages = {name: commands_of(DOCS / name) for name in select_pages(options.only or [""])}
-    install_programs(options)
+    patterns = (options.only or []) + [f"^{re.escape(name)}$" for name in manual_guides.SCENARIOS if options.guides]
+    pages = {name: commands_of(DOCS / name) for name in select_pages(patterns or [""])}
+    tools, programs = Path(options.tools or driver.install(".")).resolve(), options.scratch / "bin"
+    (options.scratch / "tools").symlink_to(tools)
+    programs.mkdir()
+    for program in (Path(options.logd), options.logctl):
+        (programs / program.name).symlink_to(program)
+    if pages.keys() - manual_guides.SCENARIOS.keys():
+        install_programs(programs, tools)
     (options.scratch / "hosts").write_text(HOSTS)
     report = Report()
     with report.test("manual/inline commands"):
-        manual_inline.check([*DOCS.rglob("*.md"), driver.ROOT / "README.md", *driver.ROOT.glob("[a-z]*/README.md")], options.scratch / "bin")
+        manual_inline.check([*DOCS.rglob("*.md"), driver.ROOT / "README.md", *driver.ROOT.glob("[a-z]*/README.md")], programs)
     selected, exempt = [], []
     for name, commands in pages.items():
         selected += [(name, command.block) for command in commands if not command.exemption]
         exempt += [f"docs/{name}:{command.block}: {command.exemption}: {' '.join(command.text.split())}" for command in commands if command.exemption]
         if not all(command.exemption for command in commands):
             with report.test(f"manual/{name}"):
+                manual_guides.download_dependencies(name, tools)
                 check_page(name, options.scratch)
     print(*exempt, f"{len(selected)} commands in {len(set(selected))} blocks, and {len(exempt)} exempt commands", sep="\n")
     report.finish()
