@@ -4,7 +4,6 @@ Each page has its own processes, a network with only loopback, and system direct
 and its brokers' logs are in the scratch directory. Needs root.
 """
 
-import argparse
 import os
 import re
 import shlex
