@@ -1,4 +1,4 @@
-"""Runs the shell blocks of the README's quick start verbatim, in the repository root.
+"""Runs the shell blocks of the README's quick start verbatim, in the repository root, and checks the output that it shows.
 
 Private network and mount namespaces keep the default ports free and discard all writes to the checkout.
 Needs root and a previous `cargo build --release --bins`.
@@ -10,10 +10,15 @@ import pathlib
 import signal
 import subprocess
 import sys
+import tempfile
 import urllib.request
+from itertools import groupby
 
 from harness.driver import ROOT
 from harness.report import until
+
+from stages.manual_output import missing_line
+from stages.manual_shell import commands_of, on_terminal
 
 # A checkout that takes writes and keeps none; its target folder may be elsewhere.
 SET_APART = """
@@ -28,15 +33,24 @@ cd "$ROOT" && exec "$@"
 """
 
 
-def blocks() -> list[str]:
-    """The shell commands of the README, a block each."""
-    parts = (ROOT / "README.md").read_text().split("```")
-    return [part.removeprefix("sh\n") for part in parts[1::2] if part.startswith("sh\n")]
+def blocks() -> list[tuple[str, str]]:
+    """The README's shell blocks, each with the output that it shows."""
+    by_block = groupby(commands_of(ROOT / "README.md"), key=lambda command: (command.block, command.output))
+    return [("\n".join(command.text for command in commands), output or "") for (_, output), commands in by_block]
 
 
-def terminal(commands: str, **more: object) -> subprocess.Popen[str]:
+def check_output(expected: str, printed: str) -> None:
+    assert expected, "the README shows no output for these commands"
+    line = missing_line(expected, printed)
+    assert line is None, f"the output lacks the README's line '{line}'"
+
+
+def run_block(commands: str, expected: str, timeout: float) -> None:
     print(commands, flush=True)
-    return subprocess.Popen(["bash", "-ec", commands], cwd=ROOT, text=True, start_new_session=True, **more)
+    status, printed = on_terminal(commands, os.environ | {"PWD": str(ROOT), "NO_COLOR": "1"}, None, timeout)
+    print(printed, flush=True)
+    assert status == 0, f"a command ended with {status}"
+    check_output(expected, printed)
 
 
 def is_ready(broker: subprocess.Popen[str]) -> bool:
@@ -51,25 +65,23 @@ def is_ready(broker: subprocess.Popen[str]) -> bool:
 
 
 def type_all() -> None:
-    first, second, third = blocks()
-    broker = terminal(first)
-    try:
-        until(1800, "the broker is built and ready", lambda: is_ready(broker))
-        said = subprocess.run(["bash", "-ec", second], cwd=ROOT, text=True, capture_output=True, timeout=1800)
-        print(second, said.stdout, said.stderr, flush=True)
-        assert said.returncode == 0, f"a command of the second terminal ended with {said.returncode}"
-        assert "world" in said.stdout, "the record did not come back"
-    finally:
-        if broker.poll() is None:
-            os.killpg(broker.pid, signal.SIGINT)  # Ctrl-C
+    (start, banner), (second, second_output), (third, third_output) = blocks()
+    print(start, flush=True)
+    with tempfile.NamedTemporaryFile("r") as log:
+        broker = subprocess.Popen(["bash", "-ec", start], cwd=ROOT, text=True, start_new_session=True, stdout=log, stderr=log)
+        try:
+            until(1800, "the broker is built and ready", lambda: is_ready(broker))
+            run_block(second, second_output, 1800)
+        finally:
+            if broker.poll() is None:
+                os.killpg(broker.pid, signal.SIGINT)  # Ctrl-C
+            printed = pathlib.Path(log.name).read_text()
+            print(printed, flush=True)
     assert broker.wait(60) in (0, 130), f"the broker ended with {broker.returncode}"
+    check_output(banner, printed)
     # The same terminal as before.
     path = next(line for line in second.splitlines() if line.startswith("export PATH"))
-    cluster = terminal(f"{path}\n{third}", stdout=subprocess.PIPE)
-    said = cluster.communicate(timeout=180)[0]
-    print(said)
-    assert cluster.returncode == 0, f"a command for three brokers ended with {cluster.returncode}"
-    assert "payments" in said, "the topic was not described"
+    run_block(f"{path}\n{third}", third_output, 180)
 
 
 def main() -> None:
