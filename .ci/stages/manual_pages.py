@@ -392,8 +392,10 @@ def operating(shell: Shell) -> None:
         line = start.replace("advertise kafka-1", f"advertise kafka-{number}").replace("0.0.0.0", f"127.0.0.{number}")
         machine(shell, number, line.replace("/var/lib/logd", f"data-{number}"))
     wait_ready(shell, 1, 2, 3)
+    shell.run(f"{HEALTHY}; {ORDERS}; {HEALTHY}")
+    shell.run_until("node list")
     add_machine(shell, 4)
-    shell.run(f"{ORDERS}; {HEALTHY}")
+    shell.run(HEALTHY)
     shell.run_until("plan --by load")
     shell.wait("logctl cluster rebalance plan --by load")
     shell.run_until("--replication-factor")
@@ -425,18 +427,12 @@ def s3(shell: Shell) -> None:
 
 @scenario
 def security(shell: Shell) -> None:
-    shell.run_until("export LOGCTL_BROKERS")
-    brokers = []
-    for number in (1, 2, 3):
-        Path(f"{number}.toml").write_text(shell.example("seeds =").replace("/etc/logd/tls", f"pki/kafka-{number}"))
-        brokers.append(machine(shell, number, f"logd --config {number}.toml"))
-    wait_ready(shell, 1, 2, 3)
-    shell.run(f"{HEALTHY} -b kafka-1:9092 --tls pki/admin")
+    broker = secured_broker(shell)
+    shell.run("export LOGCTL_TLS=pki/admin")
     shell.run_until("user key create")
-    stop_all(brokers)
-    for number in (1, 2, 3):
-        machine(shell, number, f"logd --config {number}.toml", LOGD_S3__LISTEN=f"127.0.0.{number}:9000", LOGD_S3__KEY_FILE="/etc/logd/s3.key")
-    wait_ready(shell, 1, 2, 3)
+    broker.stop()
+    machine(shell, 1, "logd --config secured.toml", LOGD_S3__LISTEN="127.0.0.1:9000", LOGD_S3__KEY_FILE="/etc/logd/s3.key")
+    wait_ready(shell, 1)
     shell.run(HEALTHY)
 
 
