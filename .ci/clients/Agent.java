@@ -23,6 +23,7 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.errors.TopicAuthorizationException;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.header.internals.RecordHeader;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
@@ -296,18 +297,29 @@ public final class Agent {
         @Override public void onPartitionsRevoked(Collection<TopicPartition> gone) { gone.forEach(p -> held.remove(p.partition())); tell(); }
     }
 
+    /** A member that may not read its topic logs that and keeps polling, as those of franz-go and confluent-kafka do. */
+    private static ConsumerRecords<byte[], byte[]> pollOrLogDenial(KafkaConsumer<byte[], byte[]> consumer) {
+        try {
+            return consumer.poll(Duration.ofMillis(100));
+        } catch (TopicAuthorizationException denial) {
+            System.err.println("polling: " + denial);
+            return ConsumerRecords.empty();
+        }
+    }
+
     private void member(String group, String topic, String strategy) throws Exception {
         AtomicBoolean stop = new AtomicBoolean();
         Thread waiter = new Thread(() -> { try { System.in.read(); } catch (java.io.IOException gone) { /* means the same: stop */ } stop.set(true); });
         waiter.setDaemon(true);
         waiter.start();
         Map<String, Object> settings = new HashMap<>(Map.of("group.id", group, "auto.commit.interval.ms", 500));
+        if (System.getenv("CLIENT_RACK") != null) settings.put("client.rack", System.getenv("CLIENT_RACK"));
         if (strategy.equals("consumer")) settings.put("group.protocol", "consumer");
         else settings.putAll(Map.of("session.timeout.ms", 6000, "heartbeat.interval.ms", 500, "partition.assignment.strategy", assignor(strategy)));
         try (KafkaConsumer<byte[], byte[]> consumer = consumer(settings)) {
             consumer.subscribe(List.of(topic), new Report());
             while (!stop.get()) {
-                for (ConsumerRecord<byte[], byte[]> m : consumer.poll(Duration.ofMillis(100))) {
+                for (ConsumerRecord<byte[], byte[]> m : pollOrLogDenial(consumer)) {
                     emit(JSON.createObjectNode().put("e", "rec").put("p", m.partition()).put("o", m.offset()).put("k", b64(m.key())).put("v", b64(m.value())));
                 }
             }

@@ -3,6 +3,7 @@
 `serve`: one JSON request a line on stdin, one JSON answer a line on stdout (agent.js, Agent.java and the agent in go/ speak the same).
 `member`: one group member; it prints what it is assigned and what it reads until a line arrives on stdin.
 Its strategy is a classic assignor, or `consumer` for the consumer protocol (KIP-848) in Java, confluent-kafka and franz-go.
+A Java member takes its `client.rack` from the environment variable CLIENT_RACK.
 In Java and confluent-kafka, `read` and `times` take an optional `isolation` level.
 Bytes travel as base64, null as null. A record is {p, k, v, h: [[name, value]], ts} and, once stored, {t, o}.
 No client library is imported here.
