@@ -51,8 +51,9 @@ class Volume(Process):
         number = self.mountpoint.stat().st_dev
         return pathlib.Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}")
 
-    def limit(self, bytes_per_second: int) -> None:
-        limits = {"path": "limit", "property": "limits", "value": {"bps-write": bytes_per_second}}
+    def limit(self, bytes_per_second: int, writes_per_second: int = 0) -> None:
+        """0 means no limit."""
+        limits = {"path": "limit", "property": "limits", "value": {"bps-write": bytes_per_second, "iops-write": writes_per_second}}
         with socket.create_connection((HOST, self.monitor), DEADLINE) as connection, connection.makefile() as responses:
             responses.readline()  # the greeting
             for request in {"execute": "qmp_capabilities"}, {"execute": "qom-set", "arguments": limits}:
