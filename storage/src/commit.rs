@@ -160,6 +160,12 @@ impl Committer {
         if light_bytes > 0 {
             engine.scheduler.begin_light_group();
         }
+        if self.wal.reaches_unwritten_blocks(len) {
+            engine
+                .stats
+                .unwritten_groups
+                .fetch_add(1, Ordering::Relaxed);
+        }
         let mut took = Duration::ZERO;
         let write = |piece: &[u8]| {
             let began = Instant::now();
@@ -296,7 +302,13 @@ pub(crate) fn run(engine: &Engine, committer: &Mutex<Committer>) {
                     .queue
                     .wait(timeout, || has_work() || engine.status.is_stopped());
             }
+            let (stats, began) = (&engine.stats, Instant::now());
+            let waited_before = stats.sync_time.total();
             step = committer.lock().step(engine);
+            let waited = stats.sync_time.total() - waited_before;
+            stats
+                .committer_time
+                .add(began.elapsed().saturating_sub(waited));
             while writers < WRITERS_MAX && writers < engine.bypass.active_extents() {
                 let writer = std::thread::Builder::new().name("logd-writer".into());
                 if writer.spawn_scoped(scope, || bypass::run(engine)).is_err() {

@@ -330,11 +330,13 @@ pub(crate) fn run(engine: &Engine, copier: &Mutex<Copier>) {
             copier.lock().fit_cache(engine);
             continue;
         }
+        let began = Instant::now();
         let (step, holds_back) = {
             let mut copier = copier.lock();
             (copier.round(engine), copier.holds_back())
         };
         held = holds_back;
+        engine.stats.copier_time.add(began.elapsed());
         match step {
             // Others may free space, and nobody tells us.
             Step::NoSpace => std::thread::sleep(NO_SPACE_PAUSE),

@@ -79,6 +79,6 @@ pub use options::{DiskOptions, DiskTuning, Pump};
 pub use recovery::RecoveryProgress;
 pub use segment::SegmentInfo;
 pub use segment::ledger::Row;
-pub use stats::DiskStats;
+pub use stats::{DiskActivity, DiskStats};
 pub use types::{Done, Entry, EntryId, Kind, LogKey, NotALogKey, Part, Want};
 pub use wal::group::PAYLOAD_BYTES_MAX;

@@ -34,6 +34,10 @@ const YIELD_MAX: Duration = Duration::from_millis(4);
 const BUSY_GROUP_BYTES: usize = 128 << 10;
 const BUSY_FOR: Duration = Duration::from_millis(250);
 
+/// Where even a small WAL write takes this long, groups grow while they wait, without using the device's bandwidth.
+const SLOW_FLUSH: Duration = Duration::from_millis(5);
+const SLOW_FLUSH_GROUP_BYTES_MAX: usize = 1 << 20;
+
 /// Times are those of [`DiskScheduler::now`].
 #[derive(Default)]
 struct SchedulerState {
@@ -94,6 +98,15 @@ impl SchedulerState {
         self.writeback_bytes += bytes;
     }
 
+    /// Whether a group is large because of the load. One that took about as long as a small group on a slow device is not.
+    fn is_busy_group(&self, write: &WalWrite) -> bool {
+        let is_latency_bound = |idle: Duration| idle >= SLOW_FLUSH && write.took <= idle * 3;
+        match self.controller.idle_latency().is_some_and(is_latency_bound) {
+            true => write.bytes > SLOW_FLUSH_GROUP_BYTES_MAX,
+            false => write.bytes > BUSY_GROUP_BYTES,
+        }
+    }
+
     fn record(&mut self, write: &WalWrite, now: Duration) {
         match write.light_bytes {
             1..=SMALL_GROUP_BYTES_MAX => self.protects_until = now + PROTECT_FOR,
@@ -101,7 +114,7 @@ impl SchedulerState {
             PROTECTED_QUOTA_BYTES.. => self.protects_until = now,
             _ => {}
         }
-        if write.bytes > BUSY_GROUP_BYTES {
+        if self.is_busy_group(write) {
             self.wal_busy_until = now + BUSY_FOR;
         }
         self.writeback_until = now;
@@ -316,6 +329,32 @@ mod tests {
             assert_eq!(state.light_group.replace(7), None);
             assert_eq!(state.group_to_yield_to(now), group);
             assert_eq!(state.group_to_yield_to(now + PROTECT_FOR), None);
+        }
+    }
+
+    #[test]
+    fn zeroing_goes_on_beside_groups_that_are_large_only_because_flushes_are_slow() {
+        for (idle_ms, kib, took_ms, is_zeroed) in [
+            (1, 100, 1, true),
+            (1, 300, 2, false),
+            (30, 300, 72, true),
+            (30, 300, 200, false),
+            (30, 4_000, 72, false),
+        ] {
+            let scheduler = DiskScheduler::new(Pump::Manual);
+            for (bytes, ms) in [(4_096, idle_ms), (kib << 10, took_ms)] {
+                scheduler.record(&WalWrite {
+                    took: Duration::from_millis(ms),
+                    bytes,
+                    light_bytes: 0,
+                    beside_bulk: false,
+                });
+            }
+            assert_eq!(
+                scheduler.admit_zeroing(1).is_some(),
+                is_zeroed,
+                "{kib} KiB in {took_ms} ms"
+            );
         }
     }
 

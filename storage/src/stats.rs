@@ -14,7 +14,37 @@ pub(crate) struct Stats {
     pub placed_bytes: AtomicU64,
     pub checkpoints: AtomicU64,
     pub checkpoint_bytes: AtomicU64,
-    sync_ns: AtomicU64,
+    pub unwritten_groups: AtomicU64,
+    pub sync_time: TimeCounter,
+    pub committer_time: TimeCounter,
+    pub copier_time: TimeCounter,
+    pub maintenance_time: TimeCounter,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct TimeCounter(AtomicU64);
+
+impl TimeCounter {
+    pub fn add(&self, time: Duration) {
+        self.0.fetch_add(time.as_nanos() as u64, Ordering::Relaxed);
+    }
+
+    pub fn total(&self) -> Duration {
+        Duration::from_nanos(self.0.load(Ordering::Relaxed))
+    }
+}
+
+/// See [`crate::Disk::activity`]. Totals since the start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct DiskActivity {
+    /// The time that the committer has worked, without its waits for the WAL's writes.
+    pub committer_time: Duration,
+    pub copier_time: Duration,
+    /// The time for preparing WAL files, checkpoints and removals, without the pauses of checkpoints.
+    pub maintenance_time: Duration,
+    /// WAL groups that went to blocks which were never written before. The file system must then write its metadata too.
+    pub unwritten_groups: u64,
 }
 
 /// Counters since the start, and what is held now.
@@ -43,8 +73,8 @@ pub struct DiskStats {
 
 impl Stats {
     pub fn synced(&self, took: Duration, operations: u64, payload_bytes: u64, wal_bytes: u64) {
+        self.sync_time.add(took);
         for (counter, by) in [
-            (&self.sync_ns, took.as_nanos() as u64),
             (&self.groups, 1),
             (&self.operations, operations),
             (&self.payload_bytes, payload_bytes),
@@ -54,11 +84,20 @@ impl Stats {
         }
     }
 
+    pub fn activity(&self) -> DiskActivity {
+        DiskActivity {
+            committer_time: self.committer_time.total(),
+            copier_time: self.copier_time.total(),
+            maintenance_time: self.maintenance_time.total(),
+            unwritten_groups: self.unwritten_groups.load(Ordering::Relaxed),
+        }
+    }
+
     pub fn read(&self) -> DiskStats {
         let get = |c: &AtomicU64| c.load(Ordering::Relaxed);
         DiskStats {
             syncs: get(&self.groups),
-            sync_seconds: get(&self.sync_ns) as f64 / 1e9,
+            sync_seconds: self.sync_time.total().as_secs_f64(),
             operations: get(&self.operations),
             payload_bytes: get(&self.payload_bytes),
             wal_bytes: get(&self.wal_bytes),

@@ -110,6 +110,16 @@ struct WalFile {
     number: u64,
     file: Arc<dyn VfsFile>,
     direct: bool,
+    /// Up to here its blocks were written before, with zeros or with groups.
+    written_bytes: u64,
+}
+
+/// A file that can be used again.
+#[derive(Debug)]
+struct SpareFile {
+    path: PathBuf,
+    /// As [`WalFile::written_bytes`].
+    written_bytes: u64,
 }
 
 /// What the committer and the keeper, which prepares files, both need.
@@ -153,6 +163,7 @@ impl WalFolder {
             number,
             file,
             direct,
+            written_bytes: self.file_bytes,
         };
         let mut buffer = Aligned::default();
         for (piece, at) in bytes.chunks(PIECE_BYTES).zip((at..).step_by(PIECE_BYTES)) {
@@ -163,23 +174,24 @@ impl WalFolder {
         Ok(())
     }
 
-    /// Makes a file of this number: a spare one if there is one, else a new one, zeroed while `zero` admits it. An error
-    /// leaves the spare, and nothing else.
+    /// Makes a file of this number: a spare one if there is one, else a new one. Its unwritten blocks are zeroed while
+    /// `zero` admits it. An error leaves the spare, and nothing else.
     fn prepare(
         &self,
         number: u64,
-        spare: Option<&Path>,
+        spare: Option<&SpareFile>,
         zero: Option<&DiskScheduler>,
     ) -> io::Result<WalFile> {
         let path = self.path(number);
-        let recycled = match spare.map(|spare| self.fs.rename(spare, &path)) {
+        let recycled = match spare.map(|spare| self.fs.rename(&spare.path, &path)) {
             // It is not there any more: a new one does as well.
             Some(Err(e)) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             Some(Ok(())) => true,
             _ => false,
         };
-        let prepared = self.make_ready(number, &path, recycled, zero);
-        prepared.inspect_err(|_| self.take_back(&path, spare.filter(|_| recycled)))
+        let spare = spare.filter(|_| recycled);
+        let prepared = self.make_ready(number, &path, spare, zero);
+        prepared.inspect_err(|_| self.take_back(&path, spare.map(|spare| &*spare.path)))
     }
 
     /// Undoes the beginning of a file. Only a whole one is worth its space: of one that found too little, file systems
@@ -204,20 +216,21 @@ impl WalFolder {
         &self,
         number: u64,
         path: &Path,
-        recycled: bool,
+        spare: Option<&SpareFile>,
         zero: Option<&DiskScheduler>,
     ) -> io::Result<WalFile> {
-        let (file, direct) = self.open(path, !recycled)?;
+        let (file, direct) = self.open(path, spare.is_none())?;
         if file.len()? < self.file_bytes {
             file.allocate(self.file_bytes)?;
         }
-        let wal_file = WalFile {
+        let mut wal_file = WalFile {
             number,
             file,
             direct,
+            written_bytes: spare.map_or(0, |spare| spare.written_bytes),
         };
-        if let Some(scheduler) = zero.filter(|_| !recycled) {
-            self.zero(&wal_file, scheduler)?;
+        if let Some(scheduler) = zero {
+            self.zero(&mut wal_file, scheduler)?;
         }
         self.begin(&wal_file, self.file_bytes)?;
         self.fs.sync_dir(&self.dir)?;
@@ -245,10 +258,10 @@ impl WalFolder {
 
     /// A write into allocated but never written blocks costs a second write for the file system's
     /// metadata. Such blocks read as zeros too, so this can stop anywhere.
-    fn zero(&self, file: &WalFile, scheduler: &DiskScheduler) -> io::Result<()> {
+    fn zero(&self, file: &mut WalFile, scheduler: &DiskScheduler) -> io::Result<()> {
         let mut zeroes = Aligned::default();
-        let mut at = 0;
-        while at < self.file_bytes {
+        while file.written_bytes < self.file_bytes {
+            let at = file.written_bytes;
             let len = PIECE_BYTES.min((self.file_bytes - at) as usize);
             let Some(_permit) = scheduler.admit_zeroing(len as u64) else {
                 break;
@@ -260,7 +273,7 @@ impl WalFolder {
             } else {
                 file.file.write_all_at(&[IoSlice::new(piece)], at)?;
             }
-            at += len as u64;
+            file.written_bytes += len as u64;
         }
         Ok(())
     }

@@ -70,6 +70,10 @@ impl WindowController {
         self.window
     }
 
+    pub fn idle_latency(&self) -> Option<Duration> {
+        self.idle_latency
+    }
+
     /// `protects`: light logs are active, so groups are short and the lower target holds.
     pub fn record(&mut self, write: &WalWrite, protects: bool) {
         if std::mem::replace(&mut self.protects, protects) != protects {

@@ -1,9 +1,9 @@
 //! The life cycle of WAL files: prepared, in use until a checkpoint frees them, then spare.
 
-use super::{WalFile, WalFolder};
+use super::{SpareFile, WalFile, WalFolder};
 use crate::scheduler::DiskScheduler;
 use crate::types::BLOCK_BYTES;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
@@ -23,12 +23,27 @@ struct PooledFiles {
     /// The highest number that was ever among them.
     newest: u64,
     prepared: Option<WalFile>,
-    spares: Vec<PathBuf>,
+    /// The last is used first. Those with unwritten blocks are at the front.
+    spares: Vec<SpareFile>,
     next_number: u64,
     next_spare: u64,
 }
 
 impl PooledFiles {
+    fn add_spare(&mut self, path: PathBuf, file: &WalFile) {
+        let written_bytes = file.written_bytes;
+        let at = self
+            .spares
+            .partition_point(|spare| spare.written_bytes <= written_bytes);
+        self.spares.insert(
+            at,
+            SpareFile {
+                path,
+                written_bytes,
+            },
+        );
+    }
+
     fn name_spare(&mut self, folder: &WalFolder) -> PathBuf {
         self.next_spare += 1;
         folder
@@ -49,11 +64,12 @@ impl WalFilePool {
         used: Vec<UsedWalFile>,
         spares: Vec<PathBuf>,
     ) -> Self {
+        let spares = spares.into_iter().map(|path| written_spare(&folder, path));
         let files = Mutex::new(PooledFiles {
             newest: used.last().map_or(0, |file| file.number),
             used: used.into(),
             prepared: None,
-            spares,
+            spares: spares.collect(),
             next_number,
             // Spares of earlier starts keep their names, which have lower numbers.
             next_spare: next_number,
@@ -93,7 +109,7 @@ impl WalFilePool {
         if bytes > self.folder.file_bytes
             && let Err(error) = self.folder.lengthen(&file, bytes)
         {
-            retire(&self.folder, files, number)?;
+            retire(&self.folder, files, &file)?;
             return Err(error);
         }
         files.newest = number;
@@ -101,8 +117,36 @@ impl WalFilePool {
         Ok(file)
     }
 
+    /// Makes the prepared file a spare if it has unwritten blocks, and a spare without any can take its place.
+    fn retire_unwritten(&self) -> io::Result<()> {
+        let is_written = |bytes| bytes >= self.folder.file_bytes;
+        let mut files = self.files.lock();
+        let has_better = files
+            .spares
+            .last()
+            .is_some_and(|spare| is_written(spare.written_bytes));
+        let Some(file) = files
+            .prepared
+            .take_if(|file| has_better && !is_written(file.written_bytes))
+        else {
+            return Ok(());
+        };
+        let path = files.name_spare(&self.folder);
+        // Without the lock, which the committer takes after every group.
+        let rename = || self.folder.fs.rename(&self.folder.path(file.number), &path);
+        let renamed = MutexGuard::unlocked(&mut files, rename);
+        match renamed {
+            Ok(()) => files.add_spare(path, &file),
+            Err(_) if files.newest < file.number => files.prepared = Some(file),
+            // The next start finds it.
+            Err(_) => {}
+        }
+        renamed
+    }
+
     /// Gets the next file ready, so that the committer need not.
     pub fn prepare_ahead(&self, scheduler: &DiskScheduler) -> io::Result<()> {
+        self.retire_unwritten()?;
         let (number, spare) = {
             let mut files = self.files.lock();
             if files.prepared.is_some() {
@@ -117,14 +161,12 @@ impl WalFilePool {
             // To try would take all that is left, if only for a moment, and others need some of it.
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let prepared = self
-            .folder
-            .prepare(number, spare.as_deref(), Some(scheduler));
+        let prepared = self.folder.prepare(number, spare.as_ref(), Some(scheduler));
         let mut files = self.files.lock();
         match prepared {
             // The committer has already used a higher number: groups in this file would be read out of
             // order.
-            Ok(_) if files.newest > number => retire(&self.folder, &mut files, number),
+            Ok(file) if files.newest > number => retire(&self.folder, &mut files, &file),
             Ok(file) => {
                 files.prepared = Some(file);
                 Ok(())
@@ -163,7 +205,9 @@ impl WalFilePool {
             };
             let mut files = self.files.lock();
             files.used.pop_front();
-            files.spares.extend(spare);
+            files
+                .spares
+                .extend(spare.map(|path| written_spare(&self.folder, path)));
         }
     }
 
@@ -175,9 +219,9 @@ impl WalFilePool {
             if !(1..=count * self.folder.file_bytes).contains(&missing_bytes) {
                 return;
             }
-            spares.split_off(1)
+            Vec::from_iter(spares.drain(..count as usize))
         };
-        for path in surplus {
+        for SpareFile { path, .. } in surplus {
             if let Err(error) = self.folder.fs.remove_file(&path) {
                 warn!(path = %path.display(), %error, "could not remove a spare write-ahead file");
             }
@@ -187,7 +231,7 @@ impl WalFilePool {
 
 fn prepare_next(folder: &WalFolder, files: &mut PooledFiles) -> io::Result<WalFile> {
     let spare = files.spares.pop();
-    let prepared = folder.prepare(files.next_number, spare.as_deref(), None);
+    let prepared = folder.prepare(files.next_number, spare.as_ref(), None);
     match prepared {
         Ok(_) => files.next_number += 1,
         Err(_) => keep_spare(folder, files, spare),
@@ -196,21 +240,31 @@ fn prepare_next(folder: &WalFolder, files: &mut PooledFiles) -> io::Result<WalFi
 }
 
 /// After an attempt that failed: it may have had to remove the file.
-fn keep_spare(folder: &WalFolder, files: &mut PooledFiles, spare: Option<PathBuf>) {
-    let spare = spare.filter(|spare| folder.fs.exists(spare));
+fn keep_spare(folder: &WalFolder, files: &mut PooledFiles, spare: Option<SpareFile>) {
+    let spare = spare.filter(|spare| folder.fs.exists(&spare.path));
     files.spares.extend(spare);
 }
 
-fn retire(folder: &WalFolder, files: &mut PooledFiles, number: u64) -> io::Result<()> {
-    let spare = files.name_spare(folder);
-    folder.fs.rename(&folder.path(number), &spare)?;
-    files.spares.push(spare);
+/// A file that was in use. For one of an earlier run that is only likely, which affects no more than its speed.
+fn written_spare(folder: &WalFolder, path: PathBuf) -> SpareFile {
+    SpareFile {
+        path,
+        written_bytes: folder.file_bytes,
+    }
+}
+
+/// Makes a file without groups a spare.
+fn retire(folder: &WalFolder, files: &mut PooledFiles, file: &WalFile) -> io::Result<()> {
+    let path = files.name_spare(folder);
+    folder.fs.rename(&folder.path(file.number), &path)?;
+    files.add_spare(path, file);
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scheduler::window::WalWrite;
     use crate::vfs::{Fault, SimFs, Vfs, is_shortage};
     use crate::wal::writer::Wal;
     use std::time::Duration;
@@ -262,7 +316,7 @@ mod tests {
         let pool = WalFilePool::new(folder.clone(), 1, Vec::new(), Vec::new());
         pool.prepare_ahead(&idle()).unwrap();
         let prepared = pool.files.lock().prepared.take().unwrap();
-        retire(&folder, &mut pool.files.lock(), prepared.number).unwrap();
+        retire(&folder, &mut pool.files.lock(), &prepared).unwrap();
         let spare = fs.files();
         fs.inject(Fault::Descriptors(true));
         for _ in 0..3 {
@@ -274,6 +328,35 @@ mod tests {
         fs.inject(Fault::Space(0));
         pool.prepare_ahead(&idle()).unwrap();
         assert_eq!(fs.files().len(), 1);
+    }
+
+    #[test]
+    fn a_written_spare_is_used_before_a_file_whose_zeroing_was_given_up() {
+        let folder = Arc::new(folder(Arc::new(SimFs::new(1))));
+        let pool = WalFilePool::new(folder.clone(), 1, Vec::new(), Vec::new());
+        let next_is_unwritten = || {
+            let mut wal = Wal::new(folder.clone(), 1);
+            wal.make_room(4_096, &pool).unwrap();
+            wal.reaches_unwritten_blocks(4_096)
+        };
+        let busy = idle();
+        busy.record(&WalWrite {
+            took: Duration::from_millis(5),
+            bytes: 4 << 20,
+            light_bytes: 0,
+            beside_bulk: false,
+        });
+        for _ in 0..2 {
+            pool.prepare_ahead(&busy).unwrap();
+            assert!(next_is_unwritten());
+        }
+        pool.prepare_ahead(&busy).unwrap();
+        pool.recycle(2, 4).unwrap();
+        pool.prepare_ahead(&busy).unwrap();
+        assert!(!next_is_unwritten(), "the first file is used again");
+        pool.prepare_ahead(&idle()).unwrap();
+        assert!(!next_is_unwritten(), "the replaced file is zeroed now");
+        assert_eq!(folder.fs.read_dir(&folder.dir).unwrap().len(), 3);
     }
 
     #[test]

@@ -68,6 +68,14 @@ impl Wal {
         Ok(())
     }
 
+    /// Whether a group of `len` bytes would go to blocks that were never written.
+    pub fn reaches_unwritten_blocks(&self, len: usize) -> bool {
+        let end = self.at + len as u64;
+        self.current
+            .as_ref()
+            .is_some_and(|file| end > file.written_bytes)
+    }
+
     /// Writes a group, or the next piece of it, at the current position; it is durable on return.
     pub fn write(&mut self, piece: &[u8]) -> io::Result<()> {
         let Some(file) = self.current.as_ref() else {
