@@ -7,9 +7,11 @@
 //! final: it is not tried again, because the second one would say success and have written nothing.
 
 pub(crate) mod format;
+pub(crate) mod pacing;
 
 use crate::bypass::backlog::LastOperation;
 use crate::checkpoint::format::{MAGIC, VERSION, disk_seed, put_state, set_last_op};
+use crate::checkpoint::pacing::{Pause, spread_writeback};
 use crate::codec::{Put, crc};
 use crate::engine::{Engine, Gone};
 use crate::error::CheckpointError;
@@ -47,8 +49,12 @@ struct Images {
     last_op: u64,
 }
 
-/// Takes a checkpoint now.
-pub(crate) fn take(workers: &Workers, logs: &Mutex<Logs>) -> Result<(), CheckpointError> {
+/// Takes a checkpoint. Without `pause`, it writes as fast as the device allows.
+pub(crate) fn take(
+    workers: &Workers,
+    logs: &Mutex<Logs>,
+    pause: Option<Pause<'_>>,
+) -> Result<(), CheckpointError> {
     let engine = &workers.engine;
     refuse_if_gone(engine)?;
     let position = engine.wal.position();
@@ -56,7 +62,7 @@ pub(crate) fn take(workers: &Workers, logs: &Mutex<Logs>) -> Result<(), Checkpoi
     engine.copies.forget_idle_logs();
     let mut images = images(logs);
     let outcome = settle(workers, &mut images)
-        .and_then(|()| engine.sync_segments())
+        .and_then(|()| sync(engine, pause))
         .and_then(|()| {
             write(engine, position, &images).map_err(|source| CheckpointError::Io {
                 what: "write the checkpoint in",
@@ -91,6 +97,17 @@ pub(crate) fn take(workers: &Workers, logs: &Mutex<Logs>) -> Result<(), Checkpoi
         .checkpoint_bytes
         .fetch_add(images.bytes.len() as u64, Ordering::Relaxed);
     Ok(())
+}
+
+fn sync(engine: &Engine, pause: Option<Pause<'_>>) -> Result<(), CheckpointError> {
+    let Some(pause) = pause else {
+        return engine.sync_segments();
+    };
+    // Otherwise the copier would dirty the segments again, and the sync would write them all at once.
+    let _deferred = engine.copies.defer_short_runs();
+    spread_writeback(engine, pause)?;
+    refuse_if_gone(engine)?;
+    engine.sync_segments()
 }
 
 fn refuse_if_gone(engine: &Engine) -> Result<(), CheckpointError> {

@@ -68,6 +68,8 @@ struct PendingJobs {
     runs: OpenRuns<Arc<LogInner>>,
     /// Since when there have been open runs. Meaningless without any.
     runs_since: Option<Instant>,
+    /// Open runs are not closed because of their age.
+    defers_runs: bool,
     /// Payload queued since the copier's last memory check.
     unchecked_bytes: usize,
 }
@@ -112,7 +114,9 @@ impl PendingJobs {
     }
 
     fn runs_due(&self) -> Option<Instant> {
-        let since = self.runs_since.filter(|_| self.runs.count() > 0)?;
+        let since = self
+            .runs_since
+            .filter(|_| self.runs.count() > 0 && !self.defers_runs)?;
         Some(since + COPY_LINGER.max(LINGER_PER_RUN * self.runs.count() as u32))
     }
 
@@ -128,6 +132,15 @@ pub(crate) struct CopyQueue {
     /// What the open runs may take of the tail budget, and the closed ones before a round starts.
     share_bytes: usize,
     bytes_per_log: usize,
+}
+
+/// See [`CopyQueue::defer_short_runs`].
+pub(crate) struct DeferredRuns<'a>(&'a CopyQueue);
+
+impl Drop for DeferredRuns<'_> {
+    fn drop(&mut self) {
+        self.0.update(|pending, _| pending.defers_runs = false);
+    }
 }
 
 impl CopyQueue {
@@ -194,6 +207,12 @@ impl CopyQueue {
     /// Turns all open runs into jobs.
     pub fn close_runs(&self) {
         self.update(|pending, now| pending.close_runs(0, now));
+    }
+
+    /// While the guard lives, runs are not closed because of their age. Their size and the memory limit still close them.
+    pub fn defer_short_runs(&self) -> DeferredRuns<'_> {
+        self.pending.lock().defers_runs = true;
+        DeferredRuns(self)
     }
 
     /// Called once per checkpoint.

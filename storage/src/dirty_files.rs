@@ -83,26 +83,55 @@ impl DirtyFiles {
         self.segments.lock().len() + unavailable >= limit
     }
 
+    /// The open segments with writes whose writeback has not been started.
+    pub fn awaiting_writeback(&self) -> Vec<Arc<SegmentFile>> {
+        let mut segments = self.segments.lock().clone();
+        segments.retain(|segment| segment.awaits_writeback());
+        segments
+    }
+
+    /// Starts to write segments back ahead of their sync. Calls `poison` on an error, which is final.
+    pub fn start_writeback(
+        &self,
+        segments: &[Arc<SegmentFile>],
+        scheduler: &DiskScheduler,
+        poison: impl FnOnce(String),
+    ) -> Result<(), CheckpointError> {
+        self.unless_failed(poison, || start_writeback(segments, scheduler))
+    }
+
     /// Makes everything durable that was added before the call. Calls `poison` if an error is final.
     pub fn sync(
         &self,
         scheduler: &DiskScheduler,
         poison: impl FnOnce(String),
     ) -> Result<(), CheckpointError> {
+        self.unless_failed(poison, || {
+            let segments = std::mem::take(&mut *self.segments.lock());
+            let dirs = std::mem::take(&mut *self.dirs.lock());
+            self.syncing.store(segments.len(), Ordering::Relaxed);
+            let outcome = self.sync_files(scheduler, &segments, &dirs);
+            self.syncing.store(0, Ordering::Relaxed);
+            if outcome.as_ref().is_err_and(|(_, error)| is_shortage(error)) {
+                // A directory could not be opened, so it was not synced either.
+                self.dirs.lock().extend(dirs);
+            }
+            outcome
+        })
+    }
+
+    /// Runs one job at a time, and none after a job has failed for another reason than a shortage.
+    fn unless_failed(
+        &self,
+        poison: impl FnOnce(String),
+        job: impl FnOnce() -> SyncResult,
+    ) -> Result<(), CheckpointError> {
         let mut failure = self.failure.lock();
         if let Some(reason) = failure.clone() {
             return Err(CheckpointError::Poisoned(reason));
         }
-        let segments = std::mem::take(&mut *self.segments.lock());
-        let dirs = std::mem::take(&mut *self.dirs.lock());
-        self.syncing.store(segments.len(), Ordering::Relaxed);
-        let outcome = self.sync_files(scheduler, &segments, &dirs);
-        self.syncing.store(0, Ordering::Relaxed);
-        outcome.map_err(|(path, source)| {
-            if is_shortage(&source) {
-                // A directory could not be opened, so it was not synced either.
-                self.dirs.lock().extend(dirs);
-            } else {
+        job().map_err(|(path, source)| {
+            if !is_shortage(&source) {
                 let reason = format!("syncing {}: {source}", path.display());
                 *failure = Some(reason.clone());
                 poison(reason);
@@ -128,8 +157,7 @@ impl DirtyFiles {
         };
         let mut file_system = needs_syncfs();
         if file_system.is_none() || scheduler.protects() {
-            let admit = |bytes| scheduler.admit_writeback(bytes);
-            for_each(segments, |segment| segment.start_writeback(admit))?;
+            start_writeback(segments, scheduler)?;
         }
         if file_system.is_none() {
             self.sync_each(segments)?;
@@ -179,6 +207,11 @@ impl DirtyFiles {
         let synced = self.fs.sync_dir(&self.logs_dir);
         synced.map_err(|error| (self.logs_dir.clone(), error))
     }
+}
+
+fn start_writeback(segments: &[Arc<SegmentFile>], scheduler: &DiskScheduler) -> SyncResult {
+    let admit = |bytes| scheduler.admit_writeback(bytes);
+    for_each(segments, |segment| segment.start_writeback(admit))
 }
 
 /// An error is final, so it must not look like a shortage.

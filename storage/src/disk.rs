@@ -6,9 +6,11 @@
 //! Three threads work behind it: the committer, the copier, and the keeper (files made ready ahead, checkpoints,
 //! the trash). The committer starts writers for the WAL bypass as it needs them. With [`Pump::Manual`] there are none, and the caller does their work step by step.
 
+mod maintenance;
 #[cfg(test)]
 mod tests;
 
+use crate::checkpoint::pacing::Pause;
 use crate::engine::{Engine, Gone};
 use crate::error::{CheckpointError, OpenError, OpenLogError, WriteError};
 use crate::free_space::FreeSpaceCache;
@@ -18,7 +20,7 @@ use crate::log::Log;
 use crate::log::inner::{LogInner, Logs};
 use crate::log::state::{LogOptions, State};
 use crate::recovery::{self, RecoveryProgress};
-use crate::stats::DiskStats;
+use crate::stats::{DiskActivity, DiskStats};
 use crate::vfs::{Vfs, is_shortage};
 use crate::wal::group::Operation;
 use crate::workers::Workers;
@@ -29,11 +31,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 /// Room on the disk, and whether it still works.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +58,9 @@ pub(crate) struct DiskInner {
     leaving: Mutex<BTreeMap<LogKey, u64>>,
     /// One checkpoint at a time.
     checkpointing: Mutex<()>,
+    /// The callers that wait for a checkpoint.
+    checkpoint_waiters: AtomicUsize,
+    /// When the running checkpoint began, or last paused.
     checkpoint_began: Mutex<Option<Instant>>,
     checkpoint_error: Mutex<Option<String>>,
     space: FreeSpaceCache,
@@ -150,6 +155,7 @@ impl Disk {
             logs: Mutex::new(logs),
             leaving: Mutex::default(),
             checkpointing: Mutex::default(),
+            checkpoint_waiters: AtomicUsize::new(0),
             checkpoint_began: Mutex::default(),
             checkpoint_error: Mutex::default(),
             had_room: AtomicBool::new(true),
@@ -178,7 +184,10 @@ impl Disk {
         self.0.threads.lock().extend([
             spawn("logd-committer", Box::new(committer))?,
             spawn("logd-copier", Box::new(copier))?,
-            spawn("logd-keeper", Box::new(move || keep(&keeper, &disk)))?,
+            spawn(
+                "logd-keeper",
+                Box::new(move || maintenance::run(&keeper, &disk)),
+            )?,
         ]);
         Ok(())
     }
@@ -308,6 +317,11 @@ impl Disk {
         }
     }
 
+    /// How busy the disk's threads have been. Each is a single thread, and limits the disk once it works all the time.
+    pub fn activity(&self) -> DiskActivity {
+        self.0.engine.stats.activity()
+    }
+
     /// Does no I/O, so it also answers while the device hangs.
     pub fn health(&self) -> DiskHealth {
         let engine = &self.0.engine;
@@ -382,8 +396,8 @@ impl Disk {
     /// the trash. Returns whether it attempted a checkpoint.
     pub fn pump_maintenance(&self, since_checkpoint: Duration) -> bool {
         let engine = &self.0.engine;
-        prepare_ahead(engine);
-        let was_due = self.0.reclaim_wal(since_checkpoint);
+        maintenance::prepare_ahead(engine);
+        let was_due = self.0.reclaim_wal(since_checkpoint, None);
         copier::sync_if_due(engine);
         engine.removals.forget_removed(&*engine.fs);
         trash::empty(engine, Duration::MAX);
@@ -446,10 +460,18 @@ impl DiskInner {
         })
     }
 
+    /// Takes a checkpoint as fast as possible. A paced one that is running finishes at once.
     fn checkpoint(&self) -> Result<(), CheckpointError> {
+        self.checkpoint_waiters.fetch_add(1, Ordering::Relaxed);
+        let outcome = self.take_checkpoint(None);
+        self.checkpoint_waiters.fetch_sub(1, Ordering::Relaxed);
+        outcome
+    }
+
+    fn take_checkpoint(&self, pause: Option<Pause<'_>>) -> Result<(), CheckpointError> {
         let _one = self.checkpointing.lock();
         *self.checkpoint_began.lock() = Some(Instant::now());
-        let outcome = checkpoint::take(&self.workers, &self.logs);
+        let outcome = checkpoint::take(&self.workers, &self.logs, pause);
         *self.checkpoint_began.lock() = None;
         *self.checkpoint_error.lock() = outcome.as_ref().err().map(ToString::to_string);
         outcome
@@ -507,40 +529,6 @@ impl DiskInner {
             Pump::Manual => sample(),
         }
     }
-
-    /// How much more free space the disk needs for its reserve, and at least for another WAL file.
-    fn missing_bytes(&self) -> u64 {
-        let options = &self.engine.options;
-        let wanted = options.reserve_bytes.max(options.wal_file_bytes);
-        wanted.saturating_sub(self.free_space().0)
-    }
-
-    fn is_checkpoint_due(&self, since_last: Duration) -> bool {
-        let engine = &self.engine;
-        // A checkpoint can save every log and still need an old WAL file, because it takes its position first.
-        let frees_wal = engine.can_free_wal();
-        let has_failed = self.checkpoint_error.lock().is_some();
-        let is_backing_off = has_failed && since_last < NAP_MAX;
-        let is_time = engine.is_checkpoint_urgent()
-            || since_last >= engine.options.checkpoint_every
-            || (frees_wal && !is_backing_off && self.missing_bytes() > 0);
-        is_time && (frees_wal || has_failed || self.has_unsaved())
-    }
-
-    /// The keeper's work on the WAL. Returns whether it attempted a checkpoint.
-    fn reclaim_wal(&self, since_checkpoint: Duration) -> bool {
-        let is_due = self.is_checkpoint_due(since_checkpoint);
-        if is_due && let Err(error) = self.checkpoint() {
-            warn!(%error, "checkpoint put off");
-        }
-        self.engine.wal_files.release_spares(self.missing_bytes());
-        is_due
-    }
-
-    fn has_unsaved(&self) -> bool {
-        let logs: Vec<Arc<LogInner>> = self.logs.lock().values().cloned().collect();
-        logs.iter().any(|l| l.state.lock().unsaved)
-    }
 }
 
 /// A file system that does not report its free space does not count as full.
@@ -565,53 +553,4 @@ fn fresh_id(root: &Path) -> u128 {
         hasher.finish()
     };
     (u128::from(stir(1)) << 64) | u128::from(stir(2))
-}
-
-const NAP_MIN: Duration = Duration::from_millis(100);
-const NAP_MAX: Duration = Duration::from_secs(1);
-/// Deleted files are removed for so long, then others have the disk for as long: a topic may have thousands.
-const REMOVAL: Duration = Duration::from_millis(20);
-
-/// The keeper's thread.
-fn keep(engine: &Engine, disk: &Weak<DiskInner>) {
-    let _guard = engine.poison_on_panic("keeper");
-    let mut last = Instant::now();
-    while !engine.status.is_stopped() {
-        prepare_ahead(engine);
-        let Some(inner) = disk.upgrade() else { return };
-        let now = Instant::now();
-        if inner.reclaim_wal(now - last) {
-            last = now;
-        }
-        copier::sync_if_due(engine);
-        drop(inner);
-        engine.removals.forget_removed(&*engine.fs);
-        let removes = trash::empty(engine, REMOVAL);
-        let left = engine
-            .options
-            .checkpoint_every
-            .saturating_sub(last.elapsed());
-        // An overdue checkpoint has nothing to do while nobody writes, so this is not checked
-        // often.
-        let nap = match removes {
-            true => REMOVAL,
-            false if left.is_zero() => NAP_MAX,
-            false => left.clamp(NAP_MIN, NAP_MAX),
-        };
-        engine.maintenance.wait(nap);
-    }
-}
-
-fn prepare_ahead(engine: &Engine) {
-    match engine.wal_files.prepare_ahead(&engine.scheduler) {
-        Ok(()) => {}
-        Err(error) if is_shortage(&error) => {
-            debug!(%error, "could not prepare the next write-ahead file");
-        }
-        // A sync may have failed, and those are never tried again.
-        Err(error) => engine.poison(format!(
-            "making a file ready in {}: {error}",
-            engine.wal_files.folder.dir.display()
-        )),
-    }
 }

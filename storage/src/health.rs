@@ -20,7 +20,7 @@ pub(crate) type OnFatal = Box<dyn Fn(&str) + Send + Sync>;
 pub struct DiskHealth {
     /// Why the last checkpoint failed.
     pub checkpoint_error: Option<String>,
-    /// How long the current checkpoint has been running.
+    /// How long the current checkpoint has been running without a pause.
     pub checkpoint_running_for: Duration,
     /// Why a file of a dropped segment or a deleted log is still there.
     pub removal_error: Option<String>,

@@ -14,6 +14,7 @@ mod page_cache;
 mod payloads;
 mod placed;
 mod rows;
+mod writeback;
 
 pub(crate) use payloads::load;
 pub(crate) use rows::Ledger;
@@ -125,6 +126,8 @@ pub(crate) struct SegmentFile {
     unchecked_rows: AtomicU64,
     /// Up to here the kernel was asked to bring bytes to the medium.
     begun_bytes: AtomicU64,
+    /// The rows when [`Self::start_writeback`] was last called.
+    begun_rows: AtomicU64,
     /// Rows that a checkpoint had when the disk was opened.
     inherited_rows: u64,
     inherited_bytes: u64,
@@ -183,6 +186,7 @@ impl SegmentFile {
             found_bytes: AtomicU64::new(0),
             unchecked_rows: AtomicU64::new(origin.rows),
             begun_bytes: AtomicU64::new(origin.bytes),
+            begun_rows: AtomicU64::new(origin.rows),
             inherited_rows: origin.rows,
             inherited_bytes: origin.bytes,
             checked: Mutex::default(),
@@ -444,23 +448,6 @@ impl SegmentFile {
         }
         self.trimmed.store(true, Ordering::Release);
         Ok(fresh)
-    }
-
-    /// Starts to write back what a sync would have to, if the files are open. Calls `admit` with about that size first.
-    pub fn start_writeback(&self, admit: impl FnOnce(u64)) -> io::Result<()> {
-        let files = {
-            let handles = self.handles.lock();
-            handles.log.clone().zip(handles.ledger.clone())
-        };
-        let Some((log, ledger)) = files else {
-            return Ok(());
-        };
-        let written = self.written_bytes();
-        let whole = written - written % BLOCK_BYTES as u64;
-        let begun = self.begun_bytes.fetch_max(whole, Ordering::Relaxed);
-        admit(written.saturating_sub(begun) + 2 * BLOCK_BYTES as u64);
-        log.begin_sync(begun..written)?;
-        ledger.begin_sync(0..row_at(self.written_rows()))
     }
 
     pub fn needs_file_system_sync(&self) -> bool {

@@ -1,7 +1,9 @@
 //! Writes resume under any settings, and what a disk holds stays within its limits.
 
 mod io_counts;
+mod pacing;
 
+use super::maintenance::{SLEEP_MAX, SLEEP_MIN, prepare_ahead};
 use super::*;
 use crate::vfs::{Fault, RealFs, SimFs};
 use crate::{Entry, EntryId, Kind, Part, Want};
@@ -58,7 +60,7 @@ fn run_until_idle(disk: &Disk) {
     let has_worked = || {
         prepare_ahead(&disk.0.engine);
         let copy = || disk.0.workers.copier.lock().round(&disk.0.engine).moved();
-        disk.pump_wal() || copy() || disk.0.reclaim_wal(NAP_MAX)
+        disk.pump_wal() || copy() || disk.0.reclaim_wal(SLEEP_MAX, None)
     };
     assert!((0..1_000).any(|_| !has_worked()), "the work never ends");
 }
@@ -94,7 +96,7 @@ fn a_failing_checkpoint_is_reported_until_one_succeeds() {
     fill_wal_during_checkpoint(&disk);
     disk.when_relieved(Box::new(|| {}));
     fs.inject(Fault::Descriptors(true));
-    assert!(disk.0.reclaim_wal(Duration::ZERO));
+    assert!(disk.0.reclaim_wal(Duration::ZERO, None));
     let health = disk.health();
     assert!(health.is_wal_full && disk.0.engine.budget.saturated_since().is_some());
     assert!(health.checkpoint_error.unwrap().contains("/data"));
@@ -262,7 +264,7 @@ prop_compose! {
     fn any_options()(
         wal_budget_bytes in prop_oneof![9 => 0..8 * FILE_BYTES, 1 => Just(u64::MAX)],
         tail_budget_bytes in select(vec![0, 512, 16 << 10, usize::MAX]),
-        checkpoint_every in select(vec![NAP_MIN, Duration::MAX]),
+        checkpoint_every in select(vec![SLEEP_MIN, Duration::MAX]),
         reserve_bytes in select(vec![0, 4 * FILE_BYTES]),
         open_segments_max in select(vec![1, 2, 100]),
     ) -> DiskOptions {
@@ -305,7 +307,7 @@ proptest! {
                 4 => assert_writes_resume(&disk),
                 5 => {
                     fs.inject(Fault::Descriptors(true));
-                    disk.0.reclaim_wal(Duration::MAX);
+                    disk.0.reclaim_wal(Duration::MAX, None);
                     fs.inject(Fault::Descriptors(false));
                 }
                 6 => {

@@ -29,7 +29,8 @@ settings! {
     /// Free disk space below which Produce requests are rejected.
     reserve_bytes: u64 = 256 << 20;
 
-    /// Maximum interval between checkpoints, which free space in the write-ahead log.
+    /// Interval between checkpoints, which free space in the write-ahead log. To limit their IOPS, it is
+    /// at least 5 ms for each partition that was written. A filling write-ahead log starts one earlier.
     checkpoint_interval_ms: u64 = 10_000, range 100..=YEAR_MS
         => (checkpoint_interval: Duration = millis);
 
