@@ -134,6 +134,11 @@ pub(super) fn sample(
             space.poisoned.is_some(),
         );
         metrics::set_placed(disk.stats().placed_bytes);
+        let activity = disk.activity();
+        metrics::set_unwritten_commits(activity.unwritten_groups);
+        metrics::set_busy_time(metrics::Worker::Committer, activity.committer_time);
+        metrics::set_busy_time(metrics::Worker::Copier, activity.copier_time);
+        metrics::set_busy_time(metrics::Worker::Maintenance, activity.maintenance_time);
         if let Some(why) = cluster.metadata.failure() {
             warn!(why, "the metadata group has stopped");
         }

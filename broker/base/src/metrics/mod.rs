@@ -20,6 +20,7 @@ mod share;
 mod table;
 mod topics;
 mod transactions;
+mod workers;
 mod zookeeper;
 
 pub use access::{
@@ -44,6 +45,7 @@ pub use topics::{TopicSize, TopicTraffic};
 pub use transactions::{
     set_transaction_open, set_transactional_ids, transaction_ended, transaction_timed_out,
 };
+pub use workers::{BusyGuard, Worker, add_busy_time, set_busy_time};
 pub use zookeeper::{
     ZooKeeperTraffic, ZooKeeperTree, set_zookeeper_traffic, set_zookeeper_tree,
     zookeeper_connection_closed,
@@ -103,6 +105,7 @@ struct Handles {
     apis: [OnceLock<Api>; API_KEYS_MAX],
     errors: [OnceLock<Counter>; ERROR_CODES_MAX],
     fetch_wait: Histogram,
+    fetch_partition_reads: Counter,
     follower_bytes: Counter,
     sent_nearer: Counter,
     bytes_in: Counter,
@@ -209,6 +212,7 @@ impl Handles {
             apis: [const { OnceLock::new() }; API_KEYS_MAX],
             errors: [const { OnceLock::new() }; ERROR_CODES_MAX],
             fetch_wait: h.register(&FETCH_WAIT_SECONDS, &[]),
+            fetch_partition_reads: counter(r, &FETCH_PARTITION_READS, &[]),
             follower_bytes: counter(r, &FOLLOWER_BYTES, &[]),
             sent_nearer: counter(r, &SENT_NEARER, &[]),
             bytes_in: counter(r, &BYTES, &["in"]),
@@ -262,6 +266,11 @@ pub fn request_answered(api: ApiKey, took: Duration) {
 /// A fetch was parked for so long.
 pub fn fetch_waited(waited: Duration) {
     CORE.handles.fetch_wait.record(waited);
+}
+
+/// A fetch has looked at so many partitions.
+pub fn fetch_partitions_read(count: u64) {
+    CORE.handles.fetch_partition_reads.increment(count);
 }
 
 /// A follower gave a consumer so many bytes of records.
@@ -541,6 +550,11 @@ pub fn set_placed(bytes: u64) {
     counter(&CORE.recorder, &STORAGE_PLACED_BYTES, &[]).absolute(bytes);
 }
 
+/// The WAL's commits to unwritten blocks since the start.
+pub fn set_unwritten_commits(commits: u64) {
+    counter(&CORE.recorder, &STORAGE_UNWRITTEN_COMMITS, &[]).absolute(commits);
+}
+
 /// Groups at a scrape; every state is given, also those without a group.
 pub fn set_groups(
     by_state: &[(&'static str, usize)],
@@ -659,6 +673,7 @@ pub fn render() -> String {
         cpu.help,
         process::cpu_seconds()
     ));
+    workers::render(&mut page);
     core.histograms.render(&mut page);
     core.topics.render(&mut page, core.started.elapsed());
     core.lags.render(&mut page);

@@ -46,6 +46,8 @@ declare_metrics! {
     REQUEST_SECONDS: Histogram = "logd_kafka_request_duration_seconds", labels ["api"];
     /// time that delayed Fetch requests waited for records
     FETCH_WAIT_SECONDS: Histogram = "logd_kafka_fetch_wait_seconds";
+    /// partitions that Fetch and ShareFetch requests have looked at; a session leaves out its idle ones
+    FETCH_PARTITION_READS: Counter = "logd_kafka_fetch_partition_reads_total";
     /// cached incremental fetch sessions
     FETCH_SESSIONS: Gauge = "logd_kafka_fetch_sessions";
     /// partitions in all cached fetch sessions
@@ -166,6 +168,8 @@ declare_metrics! {
     STORAGE_SYNC_SECONDS: Histogram = "logd_storage_sync_seconds";
     /// group commits to the write-ahead log
     STORAGE_COMMITS: Counter = "logd_storage_commits_total";
+    /// group commits to blocks of the write-ahead log that were never written before, which take further device writes
+    STORAGE_UNWRITTEN_COMMITS: Counter = "logd_storage_unwritten_commits_total";
     /// bytes written to the write-ahead log
     STORAGE_COMMIT_BYTES: Counter = "logd_storage_commit_bytes_total";
     /// record bytes written directly to segments, bypassing the write-ahead log (storage.write_once)
@@ -346,6 +350,8 @@ declare_metrics! {
     ANON_BYTES: Gauge = "logd_process_anonymous_memory_bytes";
     /// live tasks of the async runtime; the Raft groups of all partitions share a few
     RUNTIME_TASKS: Gauge = "logd_runtime_tasks";
+    /// working time of a serial part of the broker, which is saturated at a rate of 1: committer (without its waits for the device), copier, maintenance, compaction; raft is the sum over all threads that run Raft groups
+    WORKER_BUSY_SECONDS: Counter = "logd_worker_busy_seconds_total", labels ["worker"];
     /// CPU time of the process
     CPU_SECONDS: Counter = "process_cpu_seconds_total";
     /// resident memory, including memory-mapped segments

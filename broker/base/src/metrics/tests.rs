@@ -30,6 +30,8 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     storage_committed(Duration::from_millis(1));
     storage_synced(Duration::from_millis(1), 4096);
     set_placed(4096);
+    set_unwritten_commits(1);
+    fetch_partitions_read(2);
     set_copy_remaining_bytes(1);
     set_misplaced_partitions("racks", false, 1);
     set_storage_blocked("retention", "error", 1);

@@ -188,6 +188,7 @@ async fn compact(
     now_ms: i64,
 ) -> Result<Done, RunError> {
     metrics::compaction_begun();
+    let _busy = metrics::BusyGuard::new(metrics::Worker::Compaction);
     partition.cleaner().move_snapshot(dirt.to).await?;
     let (registry, partition, settings) = (registry.clone(), partition.clone(), settings.clone());
     let work = async move {

@@ -8,6 +8,7 @@
 //!
 //! The queues are bounded by the number of tasks, because a task is queued at most once.
 
+use crate::metrics;
 use async_task::{Runnable, Task};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -271,7 +272,9 @@ impl WorkerPool {
             let begun = Instant::now();
             // tokio's budget is meant for one task; a turn has a limit of its own.
             tokio::task::coop::unconstrained(async { self.0.run_turn(&mut buffers) }).await;
-            if let Some(is_busy) = self.0.load.lock().add_turn(begun, Instant::now(), workers) {
+            let ended = Instant::now();
+            metrics::add_busy_time(metrics::Worker::Raft, ended - begun);
+            if let Some(is_busy) = self.0.load.lock().add_turn(begun, ended, workers) {
                 self.0.end_load_window(is_busy);
             }
             if self.0.try_idle(&wake) {
