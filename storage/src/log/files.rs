@@ -31,13 +31,13 @@ impl Want {
         position: 0,
     };
 
-    /// Where to go on after a piece.
-    fn after(self, bytes: usize, image: &SegmentImage) -> Want {
-        let position = self.position + bytes as u64;
+    /// Where to go on after a piece of a segment with so many rows and bytes.
+    fn after(self, piece_bytes: usize, rows: u64, bytes: u64) -> Want {
+        let position = self.position + piece_bytes as u64;
         let (part, segment) = match self.part {
-            Part::Ledger if position < ledger_bytes(image) => (Part::Ledger, self.segment),
-            Part::Ledger if image.bytes > 0 => (Part::Log, self.segment),
-            Part::Log if position < image.bytes => (Part::Log, self.segment),
+            Part::Ledger if position < ledger_bytes(rows) => (Part::Ledger, self.segment),
+            Part::Ledger if bytes > 0 => (Part::Log, self.segment),
+            Part::Log if position < bytes => (Part::Log, self.segment),
             Part::Ledger | Part::Log => (Part::Ledger, self.segment + 1),
         };
         let same = (part, segment) == (self.part, self.segment);
@@ -50,8 +50,8 @@ impl Want {
 }
 
 /// Checked by [`check_offer`]: it does not overflow.
-fn ledger_bytes(image: &SegmentImage) -> u64 {
-    (image.rows + 1) * ROW_BYTES as u64
+fn ledger_bytes(rows: u64) -> u64 {
+    (rows + 1) * ROW_BYTES as u64
 }
 
 /// What a log offers another disk.
@@ -150,6 +150,13 @@ impl Outgoing {
     /// Of payloads.
     pub fn bytes(&self) -> u64 {
         self.segments.iter().map(|s| s.bytes).sum()
+    }
+
+    /// What a receiver wants once it has taken a piece of so many bytes; `None` after the last.
+    pub fn after(&self, piece: Want, bytes: usize) -> Option<Want> {
+        let segment = self.segments.get(piece.segment as usize)?;
+        let next = piece.after(bytes, segment.rows, segment.bytes);
+        ((next.segment as usize) < self.segments.len()).then_some(next)
     }
 
     /// The piece that begins where a receiver wants it, of at most `bytes_max`. Touches the disk.
@@ -270,7 +277,7 @@ impl Incoming {
         };
         let image = self.segments[want.segment as usize].clone();
         let room = match want.part {
-            Part::Ledger => ledger_bytes(&image),
+            Part::Ledger => ledger_bytes(image.rows),
             Part::Log => image.bytes,
         } - want.position;
         if bytes.len() as u64 > room {
@@ -295,7 +302,7 @@ impl Incoming {
         if want.part == Part::Log {
             growing.begin_sync(want.position..want.position + bytes.len() as u64)?;
         }
-        self.next = want.after(bytes.len(), &image);
+        self.next = want.after(bytes.len(), image.rows, image.bytes);
         if self.next.segment > want.segment {
             self.finish(&image)?;
         }

@@ -16,9 +16,10 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
 const PING_AFTER_SILENCE: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Windows that a full append fits into: the default would stop a stream after 64 KiB.
-const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
+/// One stream carries all bulk traffic to a peer, at most a window per round trip: 480 MB/s at 70 ms. The connection's window
+/// has room for all its streams, so that none can hold up the heartbeats.
+const STREAM_WINDOW_BYTES: u32 = 32 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {

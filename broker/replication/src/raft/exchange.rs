@@ -500,14 +500,8 @@ impl GroupEndpoint {
                 };
                 Kind::Voted(wire::voted_out(&response.map_err(reason)?))
             }
-            Kind::Offer(offer) => {
-                let wanted = off_the_loop(move || inbox.offered(&offer)).await;
-                Kind::Wanted(wanted.map_err(reason)??)
-            }
-            Kind::Piece(piece) => {
-                let wanted = off_the_loop(move || inbox.arrived(&piece)).await;
-                Kind::Wanted(wanted.map_err(reason)??)
-            }
+            Kind::Offer(offer) => Kind::Wanted(inbox.receive_offer(offer).await?),
+            Kind::Piece(piece) => Kind::Wanted(inbox.receive(piece).await?),
             Kind::Snapshot(request) => {
                 let checked = off_the_loop(move || {
                     let files = check_files(&inbox, &request);

@@ -1,23 +1,24 @@
 //! The files of a snapshot on their way from a leader to a replica that needs them.
 //!
-//! Promise: a leader offers what it has, and sends what the replica says it wants, one piece at a time; so a
+//! Promise: a leader offers what it has, and sends the pieces from where the replica wants them; so a
 //! copy that was interrupted goes on where it was, if the offer is the same. Nothing is installed before all
 //! of it is there, durable, and equal to what was offered.
 //! Invariant: an inbox holds the files of one snapshot at most, and deletes them if nothing comes
 //! for a while.
 //! Not here: the files themselves (storage), and when a snapshot is sent (openraft).
 
-use super::catch_up::{CatchUpSender, CreditOutcome, PacingError};
+use super::catch_up::{CatchUpSender, CreditOutcome, PacingError, UNLIMITED_CREDIT};
 use super::runtime::off_the_loop;
 use super::types::CallError;
 use super::wire::entry_id_in;
 use crate::metrics;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{self as rpc};
 use logd_storage::{EntryId, FilesError, Incoming, Log, Part, ReadError, Want};
 use parking_lot::Mutex;
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,9 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// A piece is cut to the credit, but not below this size.
 const PIECE_BYTES_MIN: u64 = 64 << 10;
+
+/// With as much credit as a broker grants by default.
+const PIECES_IN_FLIGHT_MAX: usize = 8;
 
 /// A copy that was begun and makes no progress for this long is thrown away.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -49,10 +53,18 @@ pub(super) enum SendError {
     Stuck(Want),
 }
 
+struct InFlightPiece<'a> {
+    at: Want,
+    /// What the replica wants next if it takes the piece.
+    next: Option<Want>,
+    response: BoxFuture<'a, Result<Kind, CallError>>,
+}
+
 /// Sends the files below a snapshot's last entry, if there are any. True if the replica has them by
 /// now.
 ///
-/// `call` asks the replica.
+/// `call` asks the replica, in the order of the calls. A replica ignores a piece that overtakes another. The copy then goes on
+/// from where it says, one piece at a time.
 pub(super) async fn send<'a>(
     log: Log,
     upto: EntryId,
@@ -69,12 +81,33 @@ pub(super) async fn send<'a>(
         files: outgoing.offer().clone(),
     };
     let mut wanted = wanted_in(call(Kind::Offer(offer)).await?)?;
-    let mut before = None;
-    while let Some(want) = wanted {
-        if before == Some(want) {
-            return Err(SendError::Stuck(want));
+    let (mut in_flight, mut window) = (VecDeque::<InFlightPiece<'_>>::new(), PIECES_IN_FLIGHT_MAX);
+    loop {
+        let must_wait = wanted.is_none() || in_flight.len() >= window;
+        let response = match in_flight.front_mut() {
+            Some(oldest) if must_wait => Some((&mut oldest.response).await),
+            Some(oldest) => (&mut oldest.response).now_or_never(),
+            None => None,
+        };
+        if let Some(response) = response
+            && let Some(piece) = in_flight.pop_front()
+        {
+            let next = wanted_in(response?)?;
+            if next == Some(piece.at) && window == 1 {
+                return Err(SendError::Stuck(piece.at));
+            }
+            if next != piece.next {
+                (wanted, window) = (next, 1);
+                for later in in_flight.drain(..) {
+                    let next = wanted_in(later.response.await?)?;
+                    wanted = wanted.and(next);
+                }
+            }
+            continue;
         }
-        before = Some(want);
+        let Some(want) = wanted else {
+            return Ok(true);
+        };
         let files = outgoing.clone();
         let mut bytes = off_the_loop(move || files.piece(want, PIECE_BYTES)).await??;
         let length = bytes.len() as u64;
@@ -84,7 +117,12 @@ pub(super) async fn send<'a>(
         else {
             return Err(PacingError::NoSpace.into());
         };
+        // Builds without credit write concurrent pieces in any order, and nothing would limit the bytes in flight.
+        if credit == UNLIMITED_CREDIT {
+            window = 1;
+        }
         bytes.truncate(length.min(credit) as usize);
+        wanted = outgoing.after(want, bytes.len());
         sender.spend(bytes.len() as u64);
         metrics::raft_files_sent(bytes.len());
         let piece = rpc::FilesPiece {
@@ -92,9 +130,12 @@ pub(super) async fn send<'a>(
             at: Some(place_out(want)),
             bytes,
         };
-        wanted = wanted_in(call(Kind::Piece(piece)).await?)?;
+        in_flight.push_back(InFlightPiece {
+            at: want,
+            next: wanted,
+            response: call(Kind::Piece(piece)),
+        });
     }
-    Ok(true)
 }
 
 fn id_out(id: EntryId) -> rpc::LogId {
@@ -142,6 +183,8 @@ struct Begun {
 pub(super) struct Inbox {
     log: Log,
     begun: Arc<Mutex<Option<Begun>>>,
+    /// A fair lock, so that pieces are written in the order of their arrival.
+    writing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Inbox {
@@ -149,6 +192,7 @@ impl Inbox {
         Self {
             log,
             begun: Arc::default(),
+            writing: Arc::default(),
         }
     }
 
@@ -156,8 +200,28 @@ impl Inbox {
         &self.log
     }
 
-    /// Accepts an offer, or goes on with it. Returns what it wants next. Blocks on the disk.
-    pub fn offered(&self, offer: &rpc::FilesOffer) -> Result<rpc::FilesWanted, String> {
+    /// Accepts an offer, or goes on with it. Returns what it wants next.
+    pub async fn receive_offer(self, offer: rpc::FilesOffer) -> Result<rpc::FilesWanted, String> {
+        self.in_turn(move |inbox| inbox.offered(&offer)).await
+    }
+
+    /// Takes a piece. Returns what it wants next.
+    pub async fn receive(self, piece: rpc::FilesPiece) -> Result<rpc::FilesWanted, String> {
+        self.in_turn(move |inbox| inbox.write(&piece)).await
+    }
+
+    /// Runs a job on a blocking thread, after those whose futures were polled earlier.
+    async fn in_turn(
+        self,
+        job: impl FnOnce(&Self) -> Result<rpc::FilesWanted, String> + Send + 'static,
+    ) -> Result<rpc::FilesWanted, String> {
+        // A task that has used up its budget would yield before it has a place in the queue.
+        let _writing = tokio::task::coop::unconstrained(self.writing.clone().lock_owned()).await;
+        let result = off_the_loop(move || job(&self)).await;
+        result.map_err(|error| error.to_string())?
+    }
+
+    fn offered(&self, offer: &rpc::FilesOffer) -> Result<rpc::FilesWanted, String> {
         let upto = id_in(offer.last)?;
         if !self.needs(upto).map_err(|e| e.to_string())? {
             return Ok(rpc::FilesWanted::default());
@@ -177,8 +241,7 @@ impl Inbox {
         Ok(wanted_out(begun.as_ref()))
     }
 
-    /// Takes a piece. Returns what it wants next. Blocks on the disk.
-    pub fn arrived(&self, piece: &rpc::FilesPiece) -> Result<rpc::FilesWanted, String> {
+    fn write(&self, piece: &rpc::FilesPiece) -> Result<rpc::FilesWanted, String> {
         let upto = id_in(piece.last)?;
         let at = place_in(piece.at.ok_or("a piece without its place")?);
         let mut held = self.begun.lock();

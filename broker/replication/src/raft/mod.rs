@@ -46,6 +46,8 @@ mod voter_cache;
 mod wire;
 
 #[cfg(test)]
+mod files_tests;
+#[cfg(test)]
 mod group_tests;
 #[cfg(test)]
 mod memory_tests;

@@ -18,8 +18,14 @@ const MEDIUM_APPEND_BYTES: usize = 8 << 10;
 /// Limits the window beyond [`APPENDS_MIN`].
 const WINDOW_BYTES: usize = 2 << 20;
 
-fn is_window_open(appends: usize, bytes: usize) -> bool {
+/// The window for appends that the replica has granted credit for, which limits their bytes. It holds more than one grant, so
+/// that the request for the next grant shares their round trip.
+const CREDITED_APPENDS_MAX: usize = 16;
+
+fn is_window_open<F: Future>(in_flight: &VecDeque<InFlightAppend<F>>, bytes: usize) -> bool {
+    let appends = in_flight.len();
     appends < APPENDS_MIN
+        || appends < CREDITED_APPENDS_MAX && in_flight.back().is_some_and(|last| last.has_credit)
         || appends < APPENDS_MAX && (appends * MEDIUM_APPEND_BYTES..WINDOW_BYTES).contains(&bytes)
 }
 
@@ -28,6 +34,7 @@ pub(super) struct InFlightAppend<F: Future> {
     bytes: usize,
     /// A later append has the rest of the same request, and reports the success of both.
     is_continued: bool,
+    has_credit: bool,
     response: MaybeDone<F>,
 }
 
@@ -37,8 +44,13 @@ impl<F: Future> InFlightAppend<F> {
             last,
             bytes,
             is_continued: false,
+            has_credit: false,
             response: maybe_done(response),
         }
+    }
+
+    pub fn credited(self, has_credit: bool) -> Self {
+        Self { has_credit, ..self }
     }
 
     pub fn continued(self, is_continued: bool) -> Self {
@@ -63,7 +75,7 @@ where
     let mut bytes = 0;
     let mut is_preparing = false;
     poll_fn(move |cx| {
-        while (is_preparing || is_window_open(in_flight.len(), bytes))
+        while (is_preparing || is_window_open(&in_flight, bytes))
             && let Some(source) = &mut appends
         {
             let next = source.poll_next_unpin(cx);
@@ -114,17 +126,19 @@ mod tests {
 
     #[test]
     fn the_window_is_widest_for_medium_appends() {
-        for (bytes, expected) in [
-            (0, 4),
-            (1_000, 4),
-            (15_000, 32),
-            (256 << 10, 8),
-            (1 << 20, 4),
+        for (bytes, has_credit, expected) in [
+            (0, false, 4),
+            (1_000, false, 4),
+            (15_000, false, 32),
+            (256 << 10, false, 8),
+            (1 << 20, false, 4),
+            (1 << 20, true, 16),
         ] {
             let mut sent = 0;
             let appends = stream::repeat_with(|| {
                 sent += 1;
                 InFlightAppend::new(None, bytes, future::pending::<Result<AppendResult, ()>>())
+                    .credited(has_credit)
             });
             assert!(pipeline(appends).count().now_or_never().is_none());
             assert_eq!(sent, expected, "appends of {bytes} bytes");

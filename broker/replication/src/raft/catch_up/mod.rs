@@ -9,4 +9,4 @@ mod window;
 
 pub(super) use receiver::{CatchUpReceiver, CreditUse};
 pub use receiver::{DiskLoad, ReceiverLimits};
-pub(super) use sender::{CatchUpSender, CreditOutcome, PacingError, ReplicaLink};
+pub(super) use sender::{CatchUpSender, CreditOutcome, PacingError, ReplicaLink, UNLIMITED_CREDIT};

@@ -18,7 +18,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The credit that a long copy asks for at once. It is as much as its pipeline can have in flight.
+/// What a sender gets if its group or the cluster's feature level has no credits.
+pub(in crate::raft) const UNLIMITED_CREDIT: u64 = u64::MAX;
+
+/// The credit that a long copy asks for at once, and so sends in each round trip.
 const CREDIT_AHEAD_BYTES: u64 = 4 << 20;
 
 /// How often a throttled copy checks that it is still wanted. It keeps its credit for no longer.
@@ -187,7 +190,7 @@ impl<'a> CatchUpSender<'a> {
                 ..CreditRequest::default()
             };
             let Some(response) = self.request(request) else {
-                return Ok(CreditOutcome::Granted(u64::MAX));
+                return Ok(CreditOutcome::Granted(UNLIMITED_CREDIT));
             };
             let response = response.await?;
             let lacks_space = matches!(response.status(), Status::DiskFull | Status::LowSpace);

@@ -304,7 +304,7 @@ impl Peer {
             let mut travelling = Travelling::decode(&snapshot.snapshot)
                 .map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
             let call = |kind| -> BoxFuture<'_, _> {
-                let message = self.message(kind, false);
+                let message = self.message(kind, true);
                 self.link.transport.call(message, SNAPSHOT_DEADLINE)
             };
             let sender = CatchUpSender::new(&self.link, vote.leader_id.term);

@@ -2,7 +2,7 @@
 //! the replica's broker grants, and is sent only once probes have shown that the replica lacks it.
 
 use super::peer::{Peer, Prepared, pacing_failed};
-use crate::raft::catch_up::{CatchUpSender, CreditOutcome, PacingError};
+use crate::raft::catch_up::{CatchUpSender, CreditOutcome, PacingError, UNLIMITED_CREDIT};
 use crate::raft::pipeline::InFlightAppend;
 use crate::raft::room::{id_of, needs_room};
 use crate::raft::sync_state::SyncState;
@@ -27,6 +27,8 @@ pub(super) struct AppendStream<'a, S> {
     has_ended: bool,
     /// Present while the replica is catching up.
     sender: Option<CatchUpSender<'a>>,
+    /// The append that is being prepared is covered by a grant.
+    has_credit: bool,
     /// The part of a request that had no credit yet.
     rest: Option<Box<rpc::AppendRequest>>,
 }
@@ -42,6 +44,7 @@ where
             has_sent: false,
             has_ended: false,
             sender: None,
+            has_credit: false,
             rest: None,
         }
     }
@@ -97,6 +100,7 @@ where
         }
         Some(
             peer.send_pipelined(range, prepared, permit)
+                .credited(std::mem::take(&mut self.has_credit))
                 .continued(self.rest.is_some()),
         )
     }
@@ -159,6 +163,7 @@ where
             .map_err(pacing_failed)?
         {
             CreditOutcome::Granted(bytes) => {
+                self.has_credit = bytes != UNLIMITED_CREDIT;
                 self.rest = split_off(&mut request, bytes).map(Box::new);
                 sender.spend(payload_bytes(&request) as u64);
                 if final_bytes.is_some() && self.rest.is_none() {

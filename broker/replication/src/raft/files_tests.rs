@@ -1,0 +1,177 @@
+//! A snapshot's files over a link with delay: how many pieces are in flight, and what happens if they overtake each other.
+
+use super::catch_up::{CatchUpSender, ReplicaLink};
+use super::files::{Inbox, SendError, send};
+use super::progress::ReplicationProgress;
+use super::throttle::Throttle;
+use super::transport::{Alone, CreditFuture, Transport};
+use super::types::{CallError, DiskId};
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt};
+use logd_proto::rpc::v1::credit_response::Status;
+use logd_proto::rpc::v1::group_message::Kind;
+use logd_proto::rpc::v1::{CreditRequest, CreditResponse, GroupMessage};
+use logd_storage::vfs::SimFs;
+use logd_storage::{Disk, DiskOptions, Entry, EntryId, Log, LogKey, LogOptions, Pump};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+const ENTRIES: u64 = 12;
+const LAST: EntryId = EntryId {
+    term: 1,
+    index: ENTRIES - 1,
+};
+
+/// The entries' megabytes, and one for the segment's index.
+const PIECES: usize = ENTRIES as usize + 1;
+
+struct GrantsCredit;
+
+impl Transport for GrantsCredit {
+    fn call(
+        &self,
+        message: GroupMessage,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Kind, CallError>> {
+        Alone.call(message, timeout)
+    }
+
+    fn request_credit(&self, _: DiskId, _: CreditRequest, _: Duration) -> Option<CreditFuture> {
+        let granted = CreditResponse {
+            status: Status::Granted.into(),
+            bytes: 64 << 20,
+            ..CreditResponse::default()
+        };
+        Some(Box::pin(std::future::ready(Ok(granted))))
+    }
+}
+
+fn log_with(entries: u64) -> (Disk, Log) {
+    let options = DiskOptions {
+        wal_file_bytes: 4 << 20,
+        pump: Pump::Manual,
+        ..DiskOptions::default()
+    };
+    let disk = Disk::open(Arc::new(SimFs::new(1)), "/data".as_ref(), options, &|_| {}).unwrap();
+    let key = LogKey {
+        topic: [7; 16],
+        partition: 0,
+    };
+    let log = disk.open_log(key, LogOptions::default()).unwrap();
+    for index in 0..entries {
+        let entry = Entry {
+            id: EntryId { term: 1, index },
+            kind: logd_storage::Kind::Data,
+            base_offset: index as i64,
+            records: 1,
+            max_timestamp: 1,
+            head: Bytes::new(),
+            body: vec![index as u8; 1 << 20].into(),
+        };
+        log.append(vec![entry], Box::new(|_| {})).unwrap();
+        while disk.pump() {}
+    }
+    (disk, log)
+}
+
+/// Copies a log. `delay_ms` gives each piece's time on the link by its number, or `None` if the replica is to ignore it.
+/// Returns the pieces sent, and the most that were in flight.
+async fn copy(
+    uses_credit: bool,
+    delay_ms: impl Fn(usize) -> Option<u64>,
+) -> Result<(usize, usize), SendError> {
+    let ((_source, log), (_target, empty)) = (log_with(ENTRIES + 1), log_with(0));
+    let (inbox, transport): (_, Arc<dyn Transport>) = (Inbox::new(empty), Arc::new(GrantsCredit));
+    let link = ReplicaLink {
+        group: Default::default(),
+        to: 2,
+        uses_credit,
+        throttle: Throttle::new(0),
+        full_disks: Default::default(),
+        progress: Arc::new(ReplicationProgress::new(
+            Arc::downgrade(&transport),
+            None,
+            log.clone(),
+        )),
+        transport,
+        log: log.clone(),
+        unthrottled_bytes: 0.into(),
+        ended_for_snapshot: 0.into(),
+    };
+    let [sent, answered, most] = &[0; 3].map(AtomicUsize::new);
+    let call = |kind| match kind {
+        Kind::Offer(offer) => inbox
+            .clone()
+            .receive_offer(offer)
+            .map(|wanted| Ok(Kind::Wanted(wanted.unwrap())))
+            .boxed(),
+        Kind::Piece(mut piece) => {
+            let number = sent.fetch_add(1, Ordering::Relaxed);
+            most.fetch_max(
+                number + 1 - answered.load(Ordering::Relaxed),
+                Ordering::Relaxed,
+            );
+            let (inbox, delay) = (inbox.clone(), delay_ms(number));
+            piece.bytes.truncate(delay.map_or(0, |_| usize::MAX));
+            let response = tokio::spawn(async move {
+                tokio::time::sleep(Duration::from_millis(delay.unwrap_or(35))).await;
+                inbox.receive(piece).await.unwrap()
+            });
+            Box::pin(async move {
+                let wanted = response.await.unwrap();
+                answered.fetch_add(1, Ordering::Relaxed);
+                Ok(Kind::Wanted(wanted))
+            })
+        }
+        other => unreachable!("{other:?}"),
+    };
+    assert!(
+        send(
+            log,
+            LAST,
+            ENTRIES as i64,
+            call,
+            CatchUpSender::new(&link, 1)
+        )
+        .await?
+    );
+    assert!(
+        inbox.has(LAST),
+        "the files are complete, and match their checksums"
+    );
+    Ok((sent.load(Ordering::Relaxed), most.load(Ordering::Relaxed)))
+}
+
+#[tokio::test(start_paused = true)]
+async fn eight_pieces_are_in_flight_with_credit_and_one_without() {
+    let in_order = |number| Some(35 + number as u64);
+    assert_eq!(copy(true, in_order).await.unwrap(), (PIECES, 8));
+    assert_eq!(copy(false, in_order).await.unwrap(), (PIECES, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_piece_that_is_overtaken_costs_at_most_one_window() {
+    for late in [0, 3, PIECES - 2] {
+        let delay = |number| {
+            Some(if number == late {
+                500
+            } else {
+                35 + number as u64
+            })
+        };
+        let (sent, _) = copy(true, delay).await.unwrap();
+        assert!(
+            (PIECES + 1..=PIECES + 9).contains(&sent),
+            "{sent} pieces if {late} is late"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_takes_no_piece_ends_the_copy() {
+    assert!(matches!(
+        copy(true, |_| None).await,
+        Err(SendError::Stuck(_))
+    ));
+}
