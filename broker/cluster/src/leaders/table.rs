@@ -97,7 +97,8 @@ const NO_CHANGE: u64 = 1;
 
 #[derive(Debug)]
 struct ClaimMap {
-    claims: HashMap<Key, Arc<Claim>>,
+    /// By topic and partition.
+    claims: HashMap<Uuid, BTreeMap<i32, Arc<Claim>>>,
     /// The topics of the last metadata, and since when other topics have had claims.
     topics: HashSet<Uuid>,
     unknown_since: HashMap<Uuid, Instant>,
@@ -115,6 +116,28 @@ impl Default for ClaimMap {
             changes: BTreeMap::new(),
             last_change: NO_CHANGE,
         }
+    }
+}
+
+impl ClaimMap {
+    fn get(&self, (topic, index): &Key) -> Option<&Arc<Claim>> {
+        self.claims.get(topic)?.get(index)
+    }
+
+    fn insert(&mut self, (topic, index): Key, claim: Claim) {
+        self.claims
+            .entry(topic)
+            .or_default()
+            .insert(index, Arc::new(claim));
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (Key, &Arc<Claim>)> {
+        let topics = self.claims.iter();
+        topics.flat_map(|(topic, claims)| {
+            claims
+                .iter()
+                .map(|(index, claim)| ((*topic, *index), claim))
+        })
     }
 }
 
@@ -144,21 +167,34 @@ impl LeaderTable {
 
     /// As [`Self::get`], without copying the claim.
     pub fn get_shared(&self, topic: &Uuid, index: i32) -> Option<Arc<Claim>> {
-        self.table.read().claims.get(&(*topic, index)).cloned()
+        self.table.read().get(&(*topic, index)).cloned()
+    }
+
+    /// The claims of a topic's first `count` partitions, by index.
+    pub fn of_topic(&self, topic: &Uuid, count: usize) -> Vec<Option<Arc<Claim>>> {
+        let (table, mut claims) = (self.table.read(), vec![None; count]);
+        for (index, claim) in table.claims.get(topic).into_iter().flatten() {
+            if let Some(slot) = usize::try_from(*index)
+                .ok()
+                .and_then(|at| claims.get_mut(at))
+            {
+                *slot = Some(claim.clone());
+            }
+        }
+        claims
     }
 
     /// Disks that are learners or out of sync in some partition. Only claims that are `is_live` count.
     pub fn catching_up(&self, is_live: impl Fn(&Uuid, i32) -> bool) -> BTreeSet<DiskId> {
         let table = self.table.read();
         let current = table
-            .claims
             .iter()
             .filter(|((topic, _), _)| table.topics.contains(topic));
         let replicas = current.flat_map(|(key, claim)| {
             let members = claim.voters.iter().chain(&claim.learners);
             members
                 .filter(|disk| !claim.in_sync.contains(disk))
-                .map(|disk| (*key, *disk))
+                .map(move |disk| (key, *disk))
         });
         let replicas: Vec<_> = replicas.collect();
         drop(table);
@@ -177,11 +213,11 @@ impl LeaderTable {
     pub fn claim(&self, topic: Uuid, index: i32, claim: Claim) {
         let number = {
             let mut table = self.table.write();
-            let known = table.claims.get(&(topic, index));
+            let known = table.get(&(topic, index));
             if known.is_some_and(|k| k.epoch() > claim.epoch() || **k == claim) {
                 return;
             }
-            table.claims.insert((topic, index), Arc::new(claim));
+            table.insert((topic, index), claim);
             table.last_change += 1;
             let number = table.last_change;
             table.changes.insert(number, (topic, index));
@@ -224,9 +260,9 @@ impl LeaderTable {
                     learners: leader.learners,
                     settled_at: leader.settled_at,
                 };
-                let known = table.claims.get(&key);
+                let known = table.get(&key);
                 if known.is_none_or(|known| replaces(known, &claim)) {
-                    table.claims.insert(key, Arc::new(claim));
+                    table.insert(key, claim);
                 }
             }
         }
@@ -241,7 +277,7 @@ impl LeaderTable {
         let table = &mut *self.table.write();
         let previous = std::mem::replace(&mut table.topics, topics.keys().copied().collect());
         let mut unknown_since = HashMap::new();
-        table.claims.retain(|(topic, _), _| {
+        table.claims.retain(|topic, _| {
             if topics.contains_key(topic) || previous.contains(topic) {
                 return topics.contains_key(topic);
             }
@@ -256,17 +292,17 @@ impl LeaderTable {
     /// Own claims that changed after `since`, and the number to go on from.
     fn claims_since(&self, me: i32, since: u64) -> (Vec<rpc::Leader>, u64) {
         let table = self.table.read();
-        let keys: BTreeSet<&Key> = if since == 0 {
-            table.claims.keys().collect()
+        let keys: BTreeSet<Key> = if since == 0 {
+            table.iter().map(|(key, _)| key).collect()
         } else {
             table
                 .changes
                 .range(since + 1..)
-                .map(|(_, key)| key)
+                .map(|(_, key)| *key)
                 .collect()
         };
         let ours = keys.into_iter().filter_map(|key| {
-            let claim = table.claims.get(key).filter(|c| c.node == me)?;
+            let claim = table.get(&key).filter(|c| c.node == me)?;
             Some(rpc::Leader {
                 topic_id: Bytes::copy_from_slice(key.0.as_bytes()),
                 partition: key.1 as u32,

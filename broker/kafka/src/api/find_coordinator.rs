@@ -105,7 +105,8 @@ async fn locate(
         services.partitions.get(&topic.id, index),
     );
     let known = lookup.view.topic_by_id(&topic.id).ok_or_else(unavailable)?;
-    let leader = lookup.partition(known, index, own.as_ref()).leader();
+    let claim = services.cluster.leaders.get_shared(&topic.id, index);
+    let leader = lookup.partition(known, index, own.as_ref(), claim).leader();
     let leader = leader.ok_or_else(unavailable)?;
     let state = services.cluster.view();
     let broker = state.brokers.get(&leader).ok_or_else(unavailable)?;

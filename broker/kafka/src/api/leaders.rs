@@ -1,6 +1,6 @@
 //! Who leads a partition and which replicas are in sync, as clients are told.
 //!
-//! The metadata, the peers' liveness and the time are read once for a request. Roles and claims are read for each partition.
+//! The metadata, the peers' liveness and the time are read once for a request. Claims are read once for a topic.
 
 use super::Services;
 use logd_cluster::{Claim, ClusterState, Topic};
@@ -96,7 +96,7 @@ impl<'a> LeaderLookup<'a> {
         }
     }
 
-    /// `own` is the local replica.
+    /// `own` is the local replica, and `claim` the last one in the leader table.
     ///
     /// A broker that has lost its majority does not name itself. Clients ask the broker that they used last, so it names
     /// another replica, which leads by now or knows who does. It keeps the old epoch, so that any newer response wins.
@@ -105,10 +105,10 @@ impl<'a> LeaderLookup<'a> {
         topic: &Topic,
         index: i32,
         own: Option<&Arc<Partition>>,
+        claim: Option<Arc<Claim>>,
     ) -> PartitionLeaders {
         let (cluster, view, id) = (&self.services.cluster, &*self.view, &topic.id);
         let own = own.map(|own| (own, own.lease().role_at(self.now)));
-        let claim = cluster.leaders.get_shared(id, index);
         let local = own
             .map(|(_, role)| Leadership::of(role, topic.epochs_after, |disk| view.node_of(disk)));
         let leadership =

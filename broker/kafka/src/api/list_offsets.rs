@@ -11,7 +11,7 @@ use logd_proto::messages::list_offsets_response::{
 };
 use logd_proto::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use logd_proto::{ErrorCode, message};
-use logd_replication::partition::{LogOffsets, Partition, ReadError, TimeOffset, TimeQuery};
+use logd_replication::partition::{LeaseSnapshot, Partition, ReadError, TimeOffset, TimeQuery};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +59,7 @@ pub async fn answer(
     // The results in the request's order, and the positions of those that may have to wait.
     let (mut found, mut slow) = (Vec::new(), Vec::new());
     let view = services.cluster.view();
+    let leases = services.cluster.peers.detector().lease_snapshot();
     for topic in &request.topics {
         let replicas = shown.check(&topic.name).map(|()| {
             view.topic(&topic.name)
@@ -74,7 +75,7 @@ pub async fn answer(
                 Ok(Some(replicas)) => replicas.get(wanted.partition_index),
             };
             found.push(partition.map(|partition| {
-                end_at_once(partition, wanted, committed_only).unwrap_or_else(|| {
+                end_at_once(partition, wanted, committed_only, &leases).unwrap_or_else(|| {
                     slow.push((found.len(), partition.clone(), wanted));
                     NOTHING
                 })
@@ -157,24 +158,22 @@ fn end_at_once(
     partition: &Partition,
     wanted: &ListOffsetsPartition,
     committed_only: bool,
+    leases: &LeaseSnapshot,
 ) -> Option<TimeOffset> {
     if wanted.timestamp != LATEST {
         return None;
     }
-    let leader_epoch = partition
-        .reader()
-        .confirmed_epoch(wanted.current_leader_epoch)?;
-    let end = end_of(partition.offsets(), committed_only, leader_epoch);
-    Some(without_mirrored_epoch(partition, end))
+    let (leader_epoch, known) = (
+        partition.lease().confirmed_epoch_at(leases)?,
+        wanted.current_leader_epoch,
+    );
+    let end = end_of(partition, committed_only, leader_epoch);
+    (known < 0 || known == leader_epoch).then(|| without_mirrored_epoch(partition, end))
 }
 
-fn end_of(offsets: LogOffsets, committed_only: bool, leader_epoch: i32) -> TimeOffset {
+fn end_of(partition: &Partition, committed_only: bool, leader_epoch: i32) -> TimeOffset {
     TimeOffset {
-        offset: if committed_only {
-            offsets.last_stable
-        } else {
-            offsets.high_watermark
-        },
+        offset: partition.readable_end(committed_only),
         timestamp: -1,
         leader_epoch,
     }
@@ -183,7 +182,7 @@ fn end_of(offsets: LogOffsets, committed_only: bool, leader_epoch: i32) -> TimeO
 /// Mirrored batches have lower epochs than ours, and librdkafka orders positions by their epochs first.
 fn without_mirrored_epoch(partition: &Partition, mut found: TimeOffset) -> TimeOffset {
     let mirror = partition.mirror();
-    if mirror.is_mirroring() || (mirror.phase().is_some() && found.offset < mirror.end_offset()) {
+    if mirror.phase().is_some() && (mirror.is_mirroring() || found.offset < mirror.end_offset()) {
         found.leader_epoch = -1;
     }
     found
@@ -241,7 +240,7 @@ async fn look_up(
         }
     };
     let query = match wanted.timestamp {
-        LATEST => return Ok(end_of(offsets, committed_only, leader_epoch)),
+        LATEST => return Ok(end_of(partition, committed_only, leader_epoch)),
         EARLIEST => return Ok(with_epoch(partition, offsets.log_start)),
         EARLIEST_LOCAL => {
             since(EARLIEST_LOCAL_SINCE)?;

@@ -4,7 +4,7 @@
 use super::leaders::LeaderLookup;
 use super::{Context, Services, errors, operations};
 use logd_base::access::{Operation, Resource};
-use logd_cluster::{ClusterState, CreateTopicError, NewTopic, Topic};
+use logd_cluster::{Claim, ClusterState, CreateTopicError, NewTopic, Topic};
 use logd_proto::collect::CollectBTree;
 use logd_proto::messages::metadata_request::MetadataRequestTopic;
 use logd_proto::messages::metadata_response::{
@@ -283,8 +283,15 @@ fn failed(name: Option<StrBytes>, topic_id: Uuid, code: ErrorCode) -> MetadataRe
 
 fn describe(lookup: &LeaderLookup<'_>, topic: &Topic) -> MetadataResponseTopic {
     let local = lookup.services.partitions.of_topic(&topic.id);
-    let partitions = (0..topic.partitions.len() as i32)
-        .map(|i| partition(lookup, topic, i, &local))
+    let claims = lookup
+        .services
+        .cluster
+        .leaders
+        .of_topic(&topic.id, topic.partitions.len());
+    let partitions = claims
+        .into_iter()
+        .zip(0..)
+        .map(|(claim, index)| partition(lookup, topic, index, &local, claim))
         .collect();
     message!(MetadataResponseTopic {
         name: Some(topic.name.as_str().into()),
@@ -300,9 +307,10 @@ pub(super) fn partition(
     topic: &Topic,
     index: i32,
     local: &TopicReplicas,
+    claim: Option<Arc<Claim>>,
 ) -> MetadataResponsePartition {
     let replicas = topic.replicas(index);
-    let known = lookup.partition(topic, index, local.get(index));
+    let known = lookup.partition(topic, index, local.get(index), claim);
     let (leader, leader_epoch) = lookup.announced(&known);
     // Without a claim from the leader, only the leader itself is known to keep up.
     let keeps_up = |node: &i32| leader == Some(*node) || lookup.is_in_sync(&known, *node);

@@ -165,7 +165,8 @@ fn partition(
     index: i32,
     replicas: &TopicReplicas,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let known = metadata::partition(lookup, topic, index, replicas);
+    let claim = lookup.services.cluster.leaders.get_shared(&topic.id, index);
+    let known = metadata::partition(lookup, topic, index, replicas, claim);
     message!(DescribeTopicPartitionsResponsePartition {
         error_code: known.error_code,
         partition_index: index,

@@ -2,7 +2,6 @@
 
 use super::replica::LocalReplica;
 use crate::raft::{DiskId, Role};
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -32,21 +31,24 @@ pub trait PeerLeases: Send + Sync {
     fn expirations(&self) -> u64;
 }
 
+/// The peers' leases at one moment. If that is after a request has arrived, they hold for all of its partitions: no other
+/// leader can have acknowledged anything before the request.
+#[derive(Debug, Clone)]
+pub struct LeaseSnapshot {
+    pub(crate) granted: Vec<DiskId>,
+    /// Read after `granted`.
+    pub(crate) expirations: u64,
+}
+
 #[derive(Clone)]
 pub struct LeaderLease {
     replica: Arc<LocalReplica>,
     peers: Arc<dyn PeerLeases>,
-    /// The term and the count of expirations at which a majority last confirmed this leader.
-    confirmed: Arc<Mutex<Option<(u64, u64)>>>,
 }
 
 impl LeaderLease {
     pub(super) fn new(replica: Arc<LocalReplica>, peers: Arc<dyn PeerLeases>) -> Self {
-        Self {
-            replica,
-            peers,
-            confirmed: Arc::default(),
-        }
+        Self { replica, peers }
     }
 
     /// Whether a member is this replica, or responds to its heartbeats.
@@ -138,16 +140,30 @@ impl LeaderLease {
 
     /// The term in which this replica leads, if [`Self::confirm`] would succeed without asking the majority.
     pub(super) fn confirmed_term(&self) -> Option<u64> {
-        let raft = &self.replica.raft;
+        self.confirmed_term_by(
+            |peer| self.peers.is_granted(peer),
+            || self.peers.expirations(),
+        )
+    }
+
+    /// The leader epoch, if this replica was the confirmed leader at the snapshot and still serves. It reads no clock.
+    pub fn confirmed_epoch_at(&self, leases: &LeaseSnapshot) -> Option<i32> {
+        let term =
+            self.confirmed_term_by(|peer| leases.granted.contains(&peer), || leases.expirations)?;
+        Some(self.replica.epoch_of(term))
+    }
+
+    fn confirmed_term_by(
+        &self,
+        is_granted: impl Fn(DiskId) -> bool,
+        expirations: impl FnOnce() -> u64,
+    ) -> Option<u64> {
+        let (raft, me) = (&self.replica.raft, self.replica.id);
         let term = raft.role.serving_term()?;
         // In this order: a lease that is renewed after it had expired is counted before it shows.
         let is_confirmed = raft.is_alone()
-            || (self.reaches_majority()
-                && raft
-                    .role
-                    .heir_in(term)
-                    .is_none_or(|next| next == self.replica.id)
-                && *self.confirmed.lock() == Some((term, self.peers.expirations())));
+            || (raft.has_majority(|voter| voter == me || is_granted(voter))
+                && raft.role.is_confirmed(term, expirations()));
         is_confirmed.then_some(term)
     }
 
@@ -167,19 +183,21 @@ impl LeaderLease {
             return raft.is_serving();
         }
         // Read before the majority is asked: an expiration during the round trip makes the next caller ask again.
-        let now = (raft.role().term, self.peers.expirations());
+        let (term, expirations) = (raft.role().term, self.peers.expirations());
         if !self.is_active() || self.is_transferring() {
             return false;
         }
-        if *self.confirmed.lock() == Some(now) {
+        if raft.role.is_confirmed(term, expirations) {
             return true;
         }
         let asked = raft.confirm_leadership(CONFIRM_TIMEOUT);
-        let confirmed = self.confirmed.clone();
+        let role = raft.role.clone();
         let confirming =
-            tokio::spawn(async move { asked.await.map(|()| *confirmed.lock() = Some(now)) });
+            tokio::spawn(
+                async move { asked.await.map(|()| role.set_confirmed(term, expirations)) },
+            );
         matches!(timeout(wait, confirming).await, Ok(Ok(Ok(()))))
-            && self.active_term() == Some(now.0)
+            && self.active_term() == Some(term)
             && !self.is_transferring()
     }
 }

@@ -60,7 +60,7 @@ pub use compaction::{
 };
 pub use cursor::{ReplayCursor, ReplayCursors, StandbyState};
 pub use delete_records::DeleteRecordsError;
-pub use lease::{LeaderLease, PeerLeases};
+pub use lease::{LeaderLease, LeaseSnapshot, PeerLeases};
 pub use manifest::{Manifest, ObjectId, RangeSummary};
 pub use pairing::Pairing;
 pub use producer::{
@@ -313,6 +313,16 @@ impl Partition {
 
     pub fn offsets(&self) -> LogOffsets {
         self.replica.offsets()
+    }
+
+    /// The last stable offset if `committed_only`, else the high watermark. Unlike [`Self::offsets`], it takes no lock.
+    pub fn readable_end(&self, committed_only: bool) -> i64 {
+        let (_, high_watermark, last_stable) = self.replica.progress.offsets();
+        if committed_only {
+            last_stable
+        } else {
+            high_watermark
+        }
     }
 
     pub fn watch_high_watermark(&self) -> watch::Receiver<i64> {

@@ -106,15 +106,12 @@ impl LocalReplica {
     }
 
     pub fn offsets(&self) -> LogOffsets {
-        // Read in this order: none of them can then be seen ahead of the next.
-        let log_start = self.progress.log_start();
-        let high_watermark = self.progress.high_watermark();
-        let first_open = self.progress.first_open().max(log_start);
+        let (log_start, high_watermark, last_stable) = self.progress.offsets();
         let log_end = self.log.bounds().end_offset.max(high_watermark);
         LogOffsets {
             log_start,
             high_watermark,
-            last_stable: high_watermark.min(first_open),
+            last_stable,
             log_end,
         }
     }

@@ -99,7 +99,9 @@ impl OpenTransaction {
 /// What readers may look at without the state's lock.
 #[derive(Debug)]
 pub struct CommitProgress {
-    high_watermark: watch::Sender<i64>,
+    high_watermark: AtomicI64,
+    /// The same, for those who wait for it.
+    high_watermark_changes: watch::Sender<i64>,
     log_start: AtomicI64,
     manifest: Mutex<Option<Box<Manifest>>>,
     /// The manifest's, so that local reads take no lock.
@@ -124,7 +126,8 @@ impl CommitProgress {
         Arc::new(Self {
             recheck: Notify::new(),
             subscribers: Subscribers::default(),
-            high_watermark: watch::channel(0).0,
+            high_watermark: AtomicI64::new(0),
+            high_watermark_changes: watch::channel(0).0,
             log_start: AtomicI64::new(0),
             manifest: Mutex::default(),
             local_start: AtomicI64::new(0),
@@ -138,7 +141,16 @@ impl CommitProgress {
     }
 
     pub fn high_watermark(&self) -> i64 {
-        *self.high_watermark.borrow()
+        self.high_watermark.load(Ordering::Acquire)
+    }
+
+    /// The log start, the high watermark and the last stable offset.
+    pub fn offsets(&self) -> (i64, i64, i64) {
+        // Read in this order: none of them can then be seen ahead of the next.
+        let log_start = self.log_start();
+        let high_watermark = self.high_watermark();
+        let first_open = self.first_open().max(log_start);
+        (log_start, high_watermark, high_watermark.min(first_open))
     }
 
     pub fn log_start(&self) -> i64 {
@@ -186,16 +198,17 @@ impl CommitProgress {
     }
 
     pub fn watch(&self) -> watch::Receiver<i64> {
-        self.high_watermark.subscribe()
+        self.high_watermark_changes.subscribe()
     }
 
     fn advance(&self, to: i64) {
         let mut moved = false;
-        self.high_watermark.send_if_modified(|hw| {
+        self.high_watermark_changes.send_if_modified(|hw| {
             moved = to > *hw;
             *hw = to.max(*hw);
+            self.high_watermark.store(*hw, Ordering::Release);
             // Notifying takes eight locks even without receivers. A later subscriber reads the new value.
-            moved && self.high_watermark.receiver_count() > 0
+            moved && self.high_watermark_changes.receiver_count() > 0
         });
         if moved {
             self.recheck.notify_waiters();

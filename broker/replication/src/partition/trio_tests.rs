@@ -426,6 +426,29 @@ async fn the_lease_ends_when_a_leadership_transfer_begins() {
 }
 
 #[tokio::test]
+async fn a_snapshot_of_the_leases_needs_a_majority_and_a_confirmation_and_asks_no_peer() {
+    let trio = Trio::open().await;
+    let (lease, epoch) = (trio.leader.lease(), trio.leader.leadership().epoch);
+    let at = |granted: &[u64], expirations| {
+        let granted = granted.to_vec();
+        lease.confirmed_epoch_at(&LeaseSnapshot {
+            granted,
+            expirations,
+        })
+    };
+    assert_eq!(at(&[2, 3], 0), None, "no majority has confirmed it yet");
+    assert!(lease.confirm_epoch(epoch).await);
+    trio.wires.silent.write().extend([2, 3]);
+    assert_eq!(
+        [at(&[2], 0), at(&[], 0), at(&[9], 0), at(&[2], 1)],
+        [Some(epoch), None, None, None]
+    );
+    trio.wires.cut.write().insert(1);
+    assert!(trio.leader.raft().hand_over(2).now_or_never().is_none());
+    assert_eq!(at(&[2, 3], 0), None, "a transfer has begun");
+}
+
+#[tokio::test]
 async fn a_leader_takes_a_batch_after_any_time_without_appends() {
     let trio = Trio::open().await;
     let first = produce(&trio.leader, numbered(9, 0)).await.unwrap();

@@ -11,7 +11,7 @@
 //! that majority last confirmed it. All times are this machine's monotonic time, which runs on while the
 //! process is paused.
 
-use crate::partition::PeerLeases;
+use crate::partition::{LeaseSnapshot, PeerLeases};
 use crate::raft::DiskId;
 use logd_base::watch;
 use parking_lot::RwLock;
@@ -299,6 +299,17 @@ impl FailureDetector {
         let peers = self.peers.read();
         let granted = peers.values().filter(|times| is_recent(times.acknowledged));
         (self.lease_expiries(), granted.count())
+    }
+
+    pub fn lease_snapshot(&self) -> LeaseSnapshot {
+        let peers = self.peers.read();
+        let granted = peers
+            .iter()
+            .filter(|(_, times)| is_recent(times.acknowledged));
+        LeaseSnapshot {
+            granted: granted.map(|(disk, _)| *disk).collect(),
+            expirations: self.lease_expiries(),
+        }
     }
 
     /// The peer's process has ended, which voids the leases in both directions.

@@ -99,11 +99,8 @@ impl<A: Apply> Group<A> {
     /// True if this replica is the group's only voter.
     pub fn is_alone(&self) -> bool {
         let metrics = self.server_metrics.borrow_watched();
-        let configs = metrics.membership_config.membership().get_joint_config();
-        !configs.is_empty()
-            && configs
-                .iter()
-                .all(|voters| voters.len() == 1 && voters.contains(&self.replica))
+        self.voter_cache
+            .is_only_voter(&metrics.membership_config, self.replica)
     }
 
     /// The voters; two sets while they change: an election takes a majority of each.

@@ -38,17 +38,32 @@ struct Candidate {
     since: tokio::time::Instant,
 }
 
+/// Under one lock, because a Metadata request reads all of it for every partition.
+#[derive(Debug, Clone, Copy, Default)]
+struct ElectionState {
+    /// The term, and who was elected in it.
+    vote: (u64, Option<DiskId>),
+    candidate: Option<Candidate>,
+    /// The term in which the leader hands over, and the replica that it hands over to.
+    heir: Option<(u64, DiskId)>,
+    /// The term and the count of lease expirations at which a majority last confirmed this leader.
+    confirmed: Option<(u64, u64)>,
+}
+
+impl ElectionState {
+    fn heir_in(&self, term: u64) -> Option<DiskId> {
+        let heir = self.heir.filter(|(in_term, _)| *in_term == term);
+        heir.map(|(_, to)| to)
+    }
+}
+
 /// The role's facts, written by the log store and the state machine.
 pub(crate) struct RoleCell {
     me: DiskId,
-    /// The term, and who was elected in it.
-    vote: Mutex<(u64, Option<DiskId>)>,
-    candidate: Mutex<Option<Candidate>>,
+    election: Mutex<ElectionState>,
     began: AtomicU64,
     /// Leaders of this term and of earlier ones are known not to lead any more.
     abandoned: AtomicU64,
-    /// The term in which the leader hands over, and the replica that it hands over to.
-    heir: Mutex<Option<(u64, DiskId)>>,
     floor: AtomicU64,
     /// The term of the group's last forced recovery or failover. Earlier logs and leaders do not count.
     min_term: AtomicU64,
@@ -62,11 +77,9 @@ impl RoleCell {
     pub fn new(me: DiskId, floor: u64, begins: u64, on_role: OnRole) -> Self {
         Self {
             me,
-            vote: Mutex::new((0, None)),
-            candidate: Mutex::new(None),
+            election: Mutex::default(),
             began: AtomicU64::new(0),
             abandoned: AtomicU64::new(0),
-            heir: Mutex::new(None),
             floor: AtomicU64::new(floor),
             min_term: AtomicU64::new(begins),
             fenced: AtomicBool::new(false),
@@ -78,7 +91,7 @@ impl RoleCell {
 
     /// A disk says that it does not lead, even if it was elected.
     pub fn abandoned_by(&self, leader: DiskId) {
-        let (term, led_by) = *self.vote.lock();
+        let (term, led_by) = self.election.lock().vote;
         if led_by == Some(leader) && leader != self.me {
             self.abandoned.fetch_max(term, Ordering::AcqRel);
             self.tell();
@@ -106,7 +119,7 @@ impl RoleCell {
 
     /// A disk says that it leads a term: the news that it had stopped leading was older.
     pub fn leads_after_all(&self, leader: DiskId, term: u64) {
-        let is_elected = *self.vote.lock() == (term, Some(leader));
+        let is_elected = self.election.lock().vote == (term, Some(leader));
         let was_abandoned = self.abandoned.load(Ordering::Acquire) >= term;
         if is_elected && was_abandoned {
             self.abandoned.store(term - 1, Ordering::Release);
@@ -116,26 +129,33 @@ impl RoleCell {
 
     /// The leader of a term says to whom it hands over.
     pub fn hands_over(&self, term: u64, leader: DiskId, to: DiskId) {
-        if *self.vote.lock() == (term, Some(leader)) {
-            *self.heir.lock() = Some((term, to));
+        if self.election.lock().vote == (term, Some(leader)) {
+            self.election.lock().heir = Some((term, to));
             self.tell();
         }
     }
 
     /// Whether this replica was elected in a term.
     pub fn leads_in(&self, term: u64) -> bool {
-        *self.vote.lock() == (term, Some(self.me))
+        self.election.lock().vote == (term, Some(self.me))
     }
 
     /// To whom the leader of the current term hands over, if it does.
     pub fn heir(&self) -> Option<DiskId> {
-        let term = self.vote.lock().0;
-        self.heir_in(term)
+        let election = self.election.lock();
+        election.heir_in(election.vote.0)
     }
 
-    pub fn heir_in(&self, term: u64) -> Option<DiskId> {
-        let heir = self.heir.lock().filter(|(in_term, _)| *in_term == term);
-        heir.map(|(_, to)| to)
+    /// A majority has confirmed this leader in a term, at a count of lease expirations.
+    pub fn set_confirmed(&self, term: u64, expirations: u64) {
+        self.election.lock().confirmed = Some((term, expirations));
+    }
+
+    /// Whether that was the last confirmation, and no leadership transfer has begun in the term.
+    pub fn is_confirmed(&self, term: u64, expirations: u64) -> bool {
+        let election = self.election.lock();
+        election.confirmed == Some((term, expirations))
+            && election.heir_in(term).is_none_or(|next| next == self.me)
     }
 
     pub fn raise_floor(&self, index: u64) {
@@ -171,7 +191,7 @@ impl RoleCell {
 
     /// The durable term, unless a replica is known to have been elected in it.
     pub fn promised_term(&self) -> u64 {
-        match *self.vote.lock() {
+        match self.election.lock().vote {
             (term, None | Some(CONTROLLER)) => term,
             (_, Some(_)) => 0,
         }
@@ -188,15 +208,17 @@ impl RoleCell {
     }
 
     pub fn saw_vote(&self, vote: &RaftVote) {
-        *self.vote.lock() = (
+        let mut election = self.election.lock();
+        election.vote = (
             vote.leader_id.term,
             vote.committed.then_some(vote.leader_id.voted_for),
         );
-        *self.candidate.lock() = Some(Candidate {
+        election.candidate = Some(Candidate {
             term: vote.leader_id.term,
             replica: vote.leader_id.voted_for,
             since: tokio::time::Instant::now(),
         });
+        drop(election);
         self.tell();
     }
 
@@ -227,17 +249,18 @@ impl RoleCell {
     }
 
     pub fn role_at(&self, now: tokio::time::Instant) -> Role {
-        let (term, leader) = *self.vote.lock();
+        let election = *self.election.lock();
+        let (term, leader) = election.vote;
         let abandoned = term <= self.abandoned.load(Ordering::Acquire);
         let leader = leader.filter(|_| !abandoned);
         let serving = leader == Some(self.me) && self.began.load(Ordering::Acquire) == term;
-        let candidate = self.candidate.lock().filter(|_| !abandoned);
+        let candidate = election.candidate.filter(|_| !abandoned);
         let candidate = candidate.filter(|c| c.term == term && now < c.since + HOPEFUL);
         let voted_for = candidate.map(|c| c.replica);
         Role {
             term,
             leader,
-            expected: self.heir_in(term).or(voted_for),
+            expected: election.heir_in(term).or(voted_for),
             serving,
         }
     }

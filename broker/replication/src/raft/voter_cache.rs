@@ -57,6 +57,15 @@ impl VoterCache {
             .all(|voters| 2 * voters.iter().filter(|v| passes(**v)).count() > voters.len())
     }
 
+    /// Whether `replica` is the only voter in `current`.
+    pub fn is_only_voter(&self, current: &Arc<StoredMembership>, replica: DiskId) -> bool {
+        if let Some(voters) = self.get(current) {
+            return voters.ids[..voters.count] == [replica];
+        }
+        let configs = current.membership().get_joint_config();
+        !configs.is_empty() && configs.iter().all(|voters| voters.iter().eq([&replica]))
+    }
+
     fn get(&self, current: &Arc<StoredMembership>) -> Option<InlineVoters> {
         let mut cached = self.0.lock();
         if cached
@@ -88,12 +97,15 @@ mod tests {
             (vec![vec![1, 2, 3, 7, 8]], true),
             (vec![vec![1, 2, 3, 7, 8, 9]], false),
         ] {
+            let is_alone = configs == [[1]];
             let configs: Vec<BTreeSet<DiskId>> =
                 configs.into_iter().map(BTreeSet::from_iter).collect();
             let membership = Membership::new_with_defaults(configs, []);
             let current = Arc::new(StoredMembership::new(None, membership));
             for _ in 0..2 {
                 assert_eq!(cache.has_majority(&current, |voter| voter <= 3), expected);
+                assert_eq!(cache.is_only_voter(&current, 1), is_alone);
+                assert!(!cache.is_only_voter(&current, 7));
             }
         }
     }

@@ -183,7 +183,7 @@ impl LogReader {
     }
 
     /// The leader epoch, if [`Self::check_epoch`] would succeed without waiting for a majority.
-    pub fn confirmed_epoch(&self, found: i32) -> Option<i32> {
+    fn confirmed_epoch(&self, found: i32) -> Option<i32> {
         let current = self.replica.epoch_of(self.lease.confirmed_term()?);
         fence(found, current).is_ok().then_some(current)
     }
