@@ -305,6 +305,35 @@ async fn a_session_of_idle_partitions_is_woken_by_a_commit_and_by_a_deletion() {
     assert_ne!(woken.responses[0].partitions[0].error_code, 0);
 }
 
+#[tokio::test]
+async fn a_session_reads_no_idle_partition_whether_or_not_its_consumer_names_a_rack() {
+    let broker = Broker::start();
+    let mut socket = broker.connect().await;
+    create(&mut socket, TOPIC, 50, &[]).await;
+    let reads = || broker.metric("logd_kafka_fetch_partition_reads_total");
+    for rack in ["", "east"] {
+        let mut request = wanting(&[START; 50], 1 << 20);
+        (request.session_epoch, request.rack_id) = (0, rack.into());
+        let before = reads();
+        request.session_id = ask(&mut socket, &request, FETCH_VERSION).await.session_id;
+        assert_eq!(reads() - before, 50.0);
+        request.topics.clear();
+        let next = async || {
+            let before = reads();
+            request.session_epoch += 1;
+            assert_eq!(
+                ask(&mut socket, &request, FETCH_VERSION).await.error_code,
+                0
+            );
+            reads() - before
+        };
+        until_seen("a fetch that reads no partition", next, |reads| {
+            *reads == 0.0
+        })
+        .await;
+    }
+}
+
 async fn epoch_of(socket: &mut TcpStream) -> i32 {
     listed(socket, TOPIC, -1, 7).await.leader_epoch
 }

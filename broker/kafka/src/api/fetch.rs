@@ -23,9 +23,10 @@ use logd_proto::api::served::ApiKey;
 use logd_proto::fetch::{FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse};
 use logd_proto::{ErrorCode, Uuid};
 use logd_replication::partition::{
-    Partition, PendingDownload, ReadError, ReadFrom, ReadRequest, ReadyQueue, ServedBy,
+    Partition, PendingDownload, ReadConditions, ReadError, ReadFrom, ReadRequest, ReadyQueue,
+    ServedBy,
 };
-use session::{Found, Naming, ReadConditions, Topic, by_topic};
+use session::{Found, Naming, Topic, by_topic};
 use sessions::{Asked, NO_SESSION};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -93,15 +94,23 @@ impl<'a> Reader<'a> {
     }
 
     fn conditions(&self) -> ReadConditions {
-        let (cluster, view) = (&self.services.cluster, self.services.cluster.view());
         ReadConditions {
-            metadata: (view.generation, view.applied),
-            leases: cluster.peers.detector().lease_state(),
-            enforces_acls: !self.services.are_open(),
-            connection: self.context.connection,
             committed_only: self.committed_only,
             has_rack: self.rack.is_some(),
+            ..read_conditions(self.services, self.context)
         }
+    }
+}
+
+/// The conditions that do not come from the request.
+pub(super) fn read_conditions(services: &Services, context: &Context) -> ReadConditions {
+    let view = services.cluster.view();
+    ReadConditions {
+        metadata: (view.generation, view.applied),
+        leases: services.cluster.peers.detector().lease_state(),
+        enforces_acls: !services.are_open(),
+        connection: context.connection,
+        ..ReadConditions::default()
     }
 }
 
@@ -182,7 +191,7 @@ async fn in_session(
         request,
         reader.conditions(),
     )?;
-    let mut pass = read_or_wait(&reader, request, &mut asked, parked).await?;
+    let pass = read_or_wait(&reader, request, &mut asked, parked).await?;
     let wait = services.fetched(context, pass.bytes);
     if !wait.is_zero() {
         // The session stays as it was, so what was read comes again with the next answer.
@@ -190,12 +199,6 @@ async fn in_session(
             throttle_time_ms: throttle::told(wait),
             ..whole(ErrorCode::None, asked.session_id())
         });
-    }
-    if reader.rack.is_some() {
-        // Which replica should serve a rack depends on more than the local one reports.
-        pass.found
-            .iter_mut()
-            .for_each(|found| found.is_idle = false);
     }
     for served in &pass.served {
         served.traffic.fetched(served.bytes);
@@ -350,7 +353,7 @@ async fn read_all(
         services, context, ..
     } = *reader;
     let mut readable = services.question(context, Operation::Read, Kind::Topic);
-    let mut resolved = None;
+    let (mut resolved, mut reads) = (None, 0);
     for want in &asked.wanted {
         if let Some((token, found)) = previous.next_if(|(token, _)| *token == want.token)
             && found.is_idle
@@ -359,6 +362,7 @@ async fn read_all(
             pass.found.push(found);
             continue;
         }
+        reads += 1;
         resolved.take_if(|(topic, _)| *topic != &want.topic);
         let (_, topic) = resolved
             .get_or_insert_with(|| (&want.topic, resolve(reader, &mut readable, &want.topic)));
@@ -392,6 +396,7 @@ async fn read_all(
             partition: response,
         });
     }
+    metrics::fetch_partitions_read(reads);
     pass
 }
 
@@ -479,8 +484,12 @@ impl Services {
         }
         let view = self.cluster.view();
         let own = view.brokers.get(&self.cluster.node_id());
+        let own_rack = own.and_then(|broker| broker.rack.as_deref());
+        if own_rack == Some(rack) {
+            return None;
+        }
         let (topic, index) = (partition.topic_id(), partition.index());
-        let claim = self.cluster.leaders.get(&topic, index)?;
+        let claim = self.cluster.leaders.get_shared(&topic, index)?;
         let members = partition.raft().members();
         let followers = members.matched.iter().filter_map(|(disk, matched)| {
             let node = view.node_of(*disk)?;
@@ -496,7 +505,6 @@ impl Services {
                 lag: members.lag(*disk),
             })
         });
-        let own_rack = own.and_then(|broker| broker.rack.as_deref());
         nearby::choose(rack, own_rack, offset, followers)
     }
 }

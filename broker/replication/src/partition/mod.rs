@@ -78,7 +78,7 @@ pub use scrub::keep as keep_scrubbed;
 pub use state::{
     Clock, Expiration, FeatureGate, OpenTransaction, PartitionState, TrackedProducerIds,
 };
-pub use subscribers::ReadyQueue;
+pub use subscribers::{ReadConditions, ReadyQueue, ScanSchedule, Subscribers};
 pub use tier::{LocalTier, RestoredLog, promote_survivor};
 pub use timestamps::{LogPosition, record_timestamps};
 pub use write::{

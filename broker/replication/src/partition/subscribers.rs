@@ -7,10 +7,18 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// Subscriptions of dropped queues are removed when there are this many, or twice as many as the last removal left.
 const PRUNE_AT_MIN: usize = 8;
+
+/// With these intervals, full scans take about a thousandth of a core.
+const SCAN_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const SCAN_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(1);
+
+/// A consumer that names a rack learns from a scan that its follower has fallen behind.
+const RACK_SCAN_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 static NEXT_QUEUE_ID: AtomicU64 = AtomicU64::new(0);
 
@@ -49,6 +57,49 @@ impl ReadyQueue {
             }
             pushed.await;
         }
+    }
+}
+
+/// What the result of a read depends on, besides the partition and the client's position.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ReadConditions {
+    /// The version of the metadata, which has the topics and the ACLs.
+    pub metadata: (u32, u64),
+    pub leases: (u64, usize),
+    pub enforces_acls: bool,
+    /// A session can continue on another connection, with another principal.
+    pub connection: u64,
+    pub committed_only: bool,
+    pub has_rack: bool,
+}
+
+/// When a reader must look at all its partitions: after a change of the conditions, and at intervals for the few changes that
+/// no replica reports, such as a Raft group that has failed.
+#[derive(Debug, Default)]
+pub struct ScanSchedule {
+    last: Option<(ReadConditions, Instant)>,
+}
+
+impl ScanSchedule {
+    /// Returns whether a scan is due. The caller must then do it.
+    pub fn begin_if_due(
+        &mut self,
+        conditions: ReadConditions,
+        partitions: usize,
+        now: Instant,
+    ) -> bool {
+        let count = u32::try_from(partitions).unwrap_or(u32::MAX);
+        let mut interval = SCAN_INTERVAL_MIN.max(SCAN_INTERVAL_PER_PARTITION.saturating_mul(count));
+        if conditions.has_rack {
+            interval = interval.min(RACK_SCAN_INTERVAL_MAX);
+        }
+        let is_due = self
+            .last
+            .is_none_or(|(before, at)| before != conditions || now >= at + interval);
+        if is_due {
+            self.last = Some((conditions, now));
+        }
+        is_due
     }
 }
 
@@ -101,6 +152,20 @@ mod tests {
     use super::*;
     use crate::partition::Registry;
     use crate::partition::tests::{numbered, produce};
+
+    #[test]
+    fn a_wide_reader_scans_seldom_unless_it_names_a_rack() {
+        for (has_rack, expected) in [(false, 2), (true, 10)] {
+            let (mut schedule, start) = (ScanSchedule::default(), Instant::now());
+            let conditions = ReadConditions {
+                has_rack,
+                ..ReadConditions::default()
+            };
+            let seconds = (0..20).map(|second| start + Duration::from_secs(second));
+            let scans = seconds.filter(|now| schedule.begin_if_due(conditions, 10_000, *now));
+            assert_eq!(scans.count(), expected);
+        }
+    }
 
     #[test]
     fn readers_that_come_and_go_do_not_accumulate() {

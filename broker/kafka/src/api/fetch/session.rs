@@ -12,15 +12,10 @@ use logd_proto::fetch::{
     FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopicResponse, ForgottenTopic,
 };
 use logd_proto::{ErrorCode, StrBytes, Uuid};
-use logd_replication::partition::ReadyQueue;
+use logd_replication::partition::{ReadConditions, ReadyQueue, ScanSchedule};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-
-/// Full scans notice the few changes that no replica reports, such as a Raft group that has failed. With these intervals
-/// they take about a thousandth of a core.
-const SCAN_INTERVAL_MIN: Duration = Duration::from_secs(1);
-const SCAN_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(1);
+use std::time::Instant;
 
 /// How a client names topics. A session keeps to one way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,19 +63,6 @@ pub struct Found {
     pub partition: FetchPartitionResponse,
     /// Another read would find the same, until the replica reports a change or the [`ReadConditions`] change.
     pub is_idle: bool,
-}
-
-/// What the result of a read depends on, besides the partition and the client's position.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ReadConditions {
-    /// The version of the metadata, which has the topics and the ACLs.
-    pub metadata: (u32, u64),
-    pub leases: (u64, usize),
-    pub enforces_acls: bool,
-    /// A session can continue on another connection, with another principal.
-    pub connection: u64,
-    pub committed_only: bool,
-    pub has_rack: bool,
 }
 
 /// The request's partitions, one by one.
@@ -186,8 +168,7 @@ pub struct Session {
     /// The tokens of the members that the next request reads, by position.
     due: BTreeMap<u64, u64>,
     ready: Arc<ReadyQueue>,
-    /// The conditions and the time of the last full scan.
-    scanned: Option<(ReadConditions, Instant)>,
+    scans: ScanSchedule,
     /// A new member's position is also its token.
     last_position: u64,
 }
@@ -207,7 +188,7 @@ impl Session {
             tokens: HashMap::new(),
             due: BTreeMap::new(),
             ready: ReadyQueue::new(),
-            scanned: None,
+            scans: ScanSchedule::default(),
             last_position: 0,
         };
         session.want(wanted);
@@ -256,13 +237,7 @@ impl Session {
         self.want(&wanted(request, naming));
         self.forget(&request.forgotten_topics);
         self.epoch = after(epoch);
-        let count = u32::try_from(self.len()).unwrap_or(u32::MAX);
-        let interval = SCAN_INTERVAL_MIN.max(SCAN_INTERVAL_PER_PARTITION.saturating_mul(count));
-        if self
-            .scanned
-            .is_none_or(|(before, at)| before != conditions || now >= at + interval)
-        {
-            self.scanned = Some((conditions, now));
+        if self.scans.begin_if_due(conditions, self.members.len(), now) {
             let all = self.members.iter();
             self.due
                 .extend(all.map(|(token, member)| (member.position, *token)));

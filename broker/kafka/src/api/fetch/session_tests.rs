@@ -2,14 +2,14 @@
 //! many.
 
 use super::cache::{Cache, CacheLimits, Privilege};
-use super::session::{Found, Naming, ReadConditions, Session, Topic, Wanted, by_topic};
+use super::session::{Found, Naming, Session, Topic, Wanted, by_topic};
 use super::sessions::{Asked, NO_SESSION, Sessions};
 use bytes::Bytes;
 use logd_proto::fetch::{
     EpochEnd, FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopic, ForgottenTopic,
 };
 use logd_proto::{ErrorCode, StrBytes, Uuid};
-use logd_replication::partition::ReadyQueue;
+use logd_replication::partition::{ReadConditions, ReadyQueue};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -5,10 +5,10 @@
 //! Not here: reading.
 
 use super::cache::{Cache, CacheLimits, Privilege};
-use super::session::{Found, Naming, ReadConditions, Session, Wanted, wanted};
+use super::session::{Found, Naming, Session, Wanted, wanted};
 use logd_proto::ErrorCode;
 use logd_proto::fetch::FetchRequest;
-use logd_replication::partition::ReadyQueue;
+use logd_replication::partition::{ReadConditions, ReadyQueue};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
