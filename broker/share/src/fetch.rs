@@ -1,9 +1,12 @@
 //! A ShareFetch over several partitions: acquires what is available, and otherwise waits.
 
+use crate::PartitionId;
 use crate::budget::FetchBudget;
 use crate::delivery::RecordBudget;
 use crate::error::ShareError;
-use crate::partition::{AcquiredRecords, PartitionConsumer};
+use crate::partition::{AcquireOutcome, AcquiredRecords, PartitionConsumer};
+use crate::sessions::DuePartitions;
+use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_base::config::start::ShareSettings;
 use logd_base::metrics::{self, ShareEvent};
@@ -37,35 +40,51 @@ pub struct FetchLimits {
 }
 
 /// The results of a fetch in progress. If the fetch is dropped, as with its connection, its records have not been delivered.
-struct UnsentResults<'a> {
-    consumers: &'a [Result<Arc<PartitionConsumer>, ShareError>],
+#[derive(Default)]
+struct UnsentResults {
+    consumers: Vec<(PartitionId, ResolvedConsumer)>,
     results: Vec<Result<AcquiredRecords, ShareError>>,
 }
 
-impl Drop for UnsentResults<'_> {
+type ResolvedConsumer = Result<Arc<PartitionConsumer>, ShareError>;
+
+impl UnsentResults {
+    fn add(
+        &mut self,
+        ids: Vec<PartitionId>,
+        resolve: &mut dyn FnMut(PartitionId) -> ResolvedConsumer,
+    ) {
+        for id in ids {
+            let consumer = resolve(id);
+            self.results
+                .push(consumer.clone().map(|_| AcquiredRecords::default()));
+            self.consumers.push((id, consumer));
+        }
+    }
+}
+
+impl Drop for UnsentResults {
     fn drop(&mut self) {
         for pair in self.consumers.iter().zip(&self.results) {
-            if let (Ok(consumer), Ok(acquired)) = pair {
+            if let ((_, Ok(consumer)), Ok(acquired)) = pair {
                 consumer.cancel(&acquired.ranges);
             }
         }
     }
 }
 
-/// Serves the partitions in the given order, and returns a result for each. `stop` ends the wait.
+/// Serves the due partitions in the given order, then those that change meanwhile, and returns a result for each. `stop` ends
+/// the wait.
 pub async fn fetch(
-    consumers: &[Result<Arc<PartitionConsumer>, ShareError>],
+    due: DuePartitions,
+    mut resolve: impl FnMut(PartitionId) -> ResolvedConsumer,
     limits: FetchLimits,
     settings: &ShareSettings,
     stop: impl Future<Output = ()>,
-) -> Vec<Result<AcquiredRecords, ShareError>> {
-    let initial = |consumer: &Result<_, ShareError>| {
-        consumer
-            .clone()
-            .map(|_: Arc<PartitionConsumer>| AcquiredRecords::default())
-    };
-    let results = consumers.iter().map(initial).collect();
-    let mut unsent = UnsentResults { consumers, results };
+) -> Vec<(PartitionId, Result<AcquiredRecords, ShareError>)> {
+    let DuePartitions { ids, mut wide } = due;
+    let (mut unsent, mut idle) = (UnsentResults::default(), Vec::new());
+    unsent.add(ids, &mut resolve);
     let hold = Duration::from_millis(settings.lock_duration_ms.unsigned_abs() / 10).min(HOLD_MAX);
     let mut budget = FetchBudget {
         records: RecordBudget {
@@ -86,13 +105,32 @@ pub async fn fetch(
         }
         // Finished downloads stay cached until this pass has read them.
         let previous_downloads = std::mem::take(&mut budget.downloads);
-        let mut changes = FuturesUnordered::new();
-        for (consumer, result) in consumers.iter().zip(&mut unsent.results) {
+        let changed = wide
+            .as_ref()
+            .and_then(|(session, request)| session.fetched.lock().collect_ready(*request));
+        wide = wide.filter(|_| changed.is_some());
+        unsent.add(changed.unwrap_or_default(), &mut resolve);
+        let fetched = wide.as_ref().map(|(session, _)| &session.fetched);
+        let ready = fetched.map(|fetched| fetched.lock().ready.clone());
+        let (mut changes, mut reads) = (FuturesUnordered::new(), 0);
+        idle.clear();
+        for ((id, consumer), result) in unsent.consumers.iter().zip(&mut unsent.results) {
             if let (Ok(consumer), Ok(acquired), true) =
                 (consumer, &mut *result, budget.allows_read())
             {
-                match consumer.acquire(acquired, &mut budget, settings).await {
-                    Ok(is_ready) => changes.push(consumer.changed(is_ready)),
+                reads += 1;
+                let token = fetched.and_then(|fetched| fetched.lock().token(id));
+                let subscription = ready.as_ref().zip(token);
+                match consumer
+                    .acquire(subscription, acquired, &mut budget, settings)
+                    .await
+                {
+                    Ok(outcome) => {
+                        if outcome == AcquireOutcome::Exhausted && acquired.ranges.is_empty() {
+                            idle.push(*id);
+                        }
+                        changes.push(consumer.changed(outcome != AcquireOutcome::Loading));
+                    }
                     // Records that are locked must reach their consumer. The next fetch reports the error.
                     Err(_) if !acquired.ranges.is_empty() => deadline = Instant::now(),
                     Err(error) => *result = Err(error),
@@ -100,6 +138,7 @@ pub async fn fetch(
             }
         }
         drop(previous_downloads);
+        metrics::fetch_partitions_read(reads);
         let (now, has_acquired) = (Instant::now(), budget.records.has_acquired);
         if unsent.results.iter().any(Result::is_err) {
             deadline = deadline.min(now + ERROR_WAIT);
@@ -118,17 +157,19 @@ pub async fn fetch(
             biased;
             () = &mut stop => break,
             Some(()) = changes.next(), if !has_acquired => {}
+            Some(()) = OptionFuture::from(ready.as_ref().map(|ready| ready.wait())), if !has_acquired => {}
             Some(_) = downloads.next() => {}
             () = sleep(TOP_UP_INTERVAL), if has_acquired => {}
             () = sleep_until(deadline) => break,
         }
     }
+    if let Some((session, request)) = wide {
+        session.fetched.lock().set_idle(request, idle.into_iter());
+    }
     let results = std::mem::take(&mut unsent.results);
     if budget.records.has_acquired {
-        consumers
-            .iter()
-            .flatten()
-            .for_each(|consumer| consumer.wake_next_fetch(settings));
+        let consumers = unsent.consumers.iter().flat_map(|(_, consumer)| consumer);
+        consumers.for_each(|consumer| consumer.wake_next_fetch(settings));
         let ranges = results
             .iter()
             .flatten()
@@ -138,5 +179,10 @@ pub async fn fetch(
             ranges.map(|r| r.offsets.end - r.offsets.start).sum(),
         );
     }
-    results
+    unsent
+        .consumers
+        .iter()
+        .map(|(id, _)| *id)
+        .zip(results)
+        .collect()
 }

@@ -10,6 +10,7 @@ mod coordinator;
 mod dead_letters;
 mod failed_records;
 mod fetch;
+mod fetched;
 mod manager;
 mod partition;
 mod sessions;
@@ -45,5 +46,5 @@ pub use format::{Assignment, FailureCause, Heartbeat, MemberDescription, MemberV
 pub use manager::ShareGroups;
 pub use partition::{AcquiredRecords, PartitionConsumer};
 pub use restore::RestoredPartitions;
-pub use sessions::{FINAL_EPOCH, INITIAL_EPOCH, Session};
+pub use sessions::{DuePartitions, FINAL_EPOCH, INITIAL_EPOCH, Session};
 pub use shard::{GroupPosition, ListedGroup};

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use logd_base::config::start::ShareSettings;
 use logd_base::metrics::{self, DiscardedRecords, ShareEvent};
 use logd_proto::ErrorCode;
-use logd_replication::partition::{Partition, PendingDownload, ReadError};
+use logd_replication::partition::{Partition, PendingDownload, ReadError, ReadyQueue, Subscribers};
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::ops::Range;
@@ -85,6 +85,8 @@ pub struct SharePartition {
     reading: tokio::sync::Mutex<()>,
     /// Wakes one waiting fetch, which wakes the next if it leaves records behind.
     has_records: Notify,
+    /// The wide sessions that have found it idle.
+    subscribers: Subscribers,
     has_changes: Notify,
     has_failures: Notify,
 }
@@ -117,6 +119,7 @@ impl SharePartition {
             saved: watch::Sender::new(0),
             reading: tokio::sync::Mutex::new(()),
             has_records: Notify::new(),
+            subscribers: Subscribers::default(),
             has_changes: Notify::new(),
             has_failures: Notify::new(),
         }
@@ -211,9 +214,10 @@ impl SharePartition {
     fn wake_next_fetch(&self, settings: &ShareSettings) {
         let next = self.update(|records| records.next_offset(0, settings));
         if let (Ok((Some(next), _)), Some(source)) = (next, self.source.upgrade())
-            && next < readable_end(&source, settings)
+            && next < source.readable_end(settings.read_committed)
         {
             self.has_records.notify_one();
+            self.subscribers.notify();
         }
     }
 
@@ -235,6 +239,7 @@ impl SharePartition {
         self.state.lock().closed.get_or_insert(error);
         self.saved.send_modify(|_| {});
         self.has_records.notify_waiters();
+        self.subscribers.set_closed(true);
     }
 
     /// Pauses after an error of the coordinator that may pass, and returns any other in the form that clients expect.
@@ -393,12 +398,15 @@ impl SharePartition {
     }
 }
 
-fn readable_end(source: &Partition, settings: &ShareSettings) -> i64 {
-    let offsets = source.offsets();
-    match settings.read_committed {
-        true => offsets.last_stable,
-        false => offsets.high_watermark,
-    }
+/// Why an attempt to acquire records has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AcquireOutcome {
+    /// The partition's state is not ready.
+    Loading,
+    /// No further record is available.
+    Exhausted,
+    /// There may be more, but the budget is spent or a read takes long.
+    Interrupted,
 }
 
 /// One session's use of a partition. Dropping it releases its locks.
@@ -466,27 +474,44 @@ impl PartitionConsumer {
     pub(crate) fn cancel(&self, ranges: &[AcquiredRange]) {
         let cancel = |records: &mut DeliveryState| records.cancel(ranges, self.id);
         drop(self.partition.update(cancel));
+        if !ranges.is_empty() {
+            self.partition.subscribers.notify();
+        }
     }
 
-    /// Adds records to `acquired` until the budget or the partition is exhausted. False if the state is still loading.
+    /// Adds records to `acquired` until the budget or the partition is exhausted. A `subscription`'s token is put into its
+    /// queue when further records may have become available.
     pub(crate) async fn acquire(
         &self,
+        subscription: Option<(&Arc<ReadyQueue>, u64)>,
         acquired: &mut AcquiredRecords,
         budget: &mut FetchBudget,
         settings: &ShareSettings,
-    ) -> Result<bool, ShareError> {
+    ) -> Result<AcquireOutcome, ShareError> {
         let partition = &*self.partition;
         let source = partition.source()?;
         let reader = source.reader();
+        if let Some((queue, token)) = subscription {
+            partition.subscribers.subscribe(queue, token);
+            // A removed replica keeps its role, and would wake this fetch again and again.
+            if !reader.subscribe(queue, token) {
+                return Err(ShareError::NOT_LEADER);
+            }
+        }
         let confirming = reader.check_epoch(partition.leader_epoch);
         if budget.await_read(confirming).await?.is_none() {
-            return Ok(true);
+            return Ok(AcquireOutcome::Interrupted);
         }
         if !self.is_ready() {
-            return partition.state.lock().closed.clone().map_or(Ok(false), Err);
+            return partition
+                .state
+                .lock()
+                .closed
+                .clone()
+                .map_or(Ok(AcquireOutcome::Loading), Err);
         }
         let Ok(_reading) = timeout_at(budget.deadline, partition.reading.lock()).await else {
-            return Ok(true);
+            return Ok(AcquireOutcome::Interrupted);
         };
         if acquired.batches.is_empty() {
             // It has only skipped offsets so far, and records below them may have been released since.
@@ -494,19 +519,22 @@ impl PartitionConsumer {
         }
         for _ in 0..READS_PER_TURN {
             if !budget.allows_read() {
-                return Ok(true);
+                return Ok(AcquireOutcome::Interrupted);
             }
-            let (log_start, end) = (source.offsets().log_start, readable_end(&source, settings));
+            let (log_start, end) = (
+                source.offsets().log_start,
+                source.readable_end(settings.read_committed),
+            );
             let (next, _) = partition.update(|records| {
                 records.discard_deleted(log_start);
                 records.next_offset(acquired.cursor, settings)
             })?;
             let Some(from) = next.filter(|next| *next < end) else {
-                return Ok(true);
+                return Ok(AcquireOutcome::Exhausted);
             };
             let lookup = async { Ok(reader.next_stored_offset(from).await) };
             let Some(stored) = budget.await_read(lookup).await? else {
-                return Ok(true);
+                return Ok(AcquireOutcome::Interrupted);
             };
             if let Some(stored) = stored.filter(|stored| *stored > from) {
                 partition.update(|records| records.skip(from..stored.min(end)))?;
@@ -516,7 +544,7 @@ impl PartitionConsumer {
                 budget.downloads.len() >= budget.downloads_max && reader.is_remote(from);
             // The fetch may have begun before this broker had the group's settings.
             if is_postponed || partition.settings().read_committed != settings.read_committed {
-                return Ok(true);
+                return Ok(AcquireOutcome::Interrupted);
             }
             let offsets = from..end.min(from.saturating_add(budget.records.records));
             let reading = read_batches(&source, offsets, budget.bytes, settings.read_committed);
@@ -526,7 +554,7 @@ impl PartitionConsumer {
                 .unwrap_or_default();
             budget.downloads.extend(download);
             if batches.is_empty() {
-                return Ok(true);
+                return Ok(AcquireOutcome::Interrupted);
             }
             acquired.cursor = from;
             let by = (self.id, partition.services.broker.now());
@@ -535,7 +563,7 @@ impl PartitionConsumer {
             })?;
         }
         partition.has_records.notify_one();
-        Ok(true)
+        Ok(AcquireOutcome::Interrupted)
     }
 }
 

@@ -1,12 +1,14 @@
 //! Share sessions: the partitions that one member fetches from this broker. A session ends with its connection.
 
 use crate::error::ShareError;
+use crate::fetched::FetchedPartitions;
 use crate::partition::PartitionConsumer;
 use crate::{Name, PartitionId};
 use logd_base::metrics;
 use logd_proto::ErrorCode;
+use logd_replication::partition::ReadConditions;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -22,9 +24,26 @@ const SESSIONS_PER_CONNECTION_MAX: usize = 16;
 /// Dropping it releases the member's locks.
 pub struct Session {
     pub(crate) group: Name,
-    fetched: Mutex<BTreeSet<PartitionId>>,
+    pub(crate) fetched: Mutex<FetchedPartitions>,
     /// Also of partitions that are no longer fetched, while the member has locks there.
     pub(crate) consumers: Mutex<BTreeMap<PartitionId, Arc<PartitionConsumer>>>,
+}
+
+/// The partitions that a fetch looks at first.
+#[derive(Default)]
+pub struct DuePartitions {
+    pub ids: Vec<PartitionId>,
+    /// The session and the request's number in it, if the session leaves out idle partitions.
+    pub(crate) wide: Option<(Arc<Session>, u64)>,
+}
+
+impl From<PartitionId> for DuePartitions {
+    fn from(id: PartitionId) -> Self {
+        Self {
+            ids: vec![id],
+            wide: None,
+        }
+    }
 }
 
 impl Session {
@@ -33,23 +52,31 @@ impl Session {
     /// # Errors
     /// If they would be too many.
     pub fn update(
-        &self,
+        self: &Arc<Self>,
         added: impl Iterator<Item = PartitionId>,
         forgotten: impl Iterator<Item = PartitionId>,
-    ) -> Result<Vec<PartitionId>, ShareError> {
-        let mut fetched = self.fetched.lock();
-        fetched.extend(added);
+        conditions: ReadConditions,
+    ) -> Result<DuePartitions, ShareError> {
+        let (mut fetched, mut has_forgotten) = (self.fetched.lock(), false);
+        added.for_each(|id| fetched.add(id));
         for id in forgotten {
-            fetched.remove(&id);
+            fetched.forget(&id);
+            has_forgotten = true;
         }
         if fetched.len() > PARTITIONS_MAX {
             fetched.clear();
             let why = format!("a share session can have at most {PARTITIONS_MAX} partitions");
             return Err(ShareError::new(ErrorCode::InvalidRequest, why));
         }
-        let mut consumers = self.consumers.lock();
-        consumers.retain(|id, consumer| fetched.contains(id) || consumer.holds_locks());
-        Ok(fetched.iter().copied().collect())
+        let (request, is_scan) = fetched.begin_request(conditions, Instant::now().into_std());
+        if is_scan || has_forgotten {
+            let mut consumers = self.consumers.lock();
+            consumers.retain(|id, consumer| fetched.token(id).is_some() || consumer.holds_locks());
+        }
+        Ok(DuePartitions {
+            ids: fetched.due(),
+            wide: fetched.is_wide().then(|| (self.clone(), request)),
+        })
     }
 
     fn holds_locks(&self) -> bool {
@@ -100,7 +127,7 @@ impl SessionTable {
             }
             let session = Arc::new(Session {
                 group: key.0.clone(),
-                fetched: Mutex::default(),
+                fetched: Mutex::new(FetchedPartitions::new()),
                 consumers: Mutex::default(),
             });
             let entry = SessionEntry {

@@ -3,6 +3,7 @@
 pub mod fixture;
 #[cfg(feature = "tiered")]
 mod tiered;
+mod wide;
 
 use crate::common::requests::*;
 use crate::common::transactional::{Hand, Rules};

@@ -116,10 +116,12 @@ struct Subscriptions {
 pub struct Subscribers(Mutex<Subscriptions>);
 
 impl Subscribers {
-    pub fn subscribe(&self, queue: &Arc<ReadyQueue>, token: u64) {
+    /// Returns false if it is closed. The token is then in the queue already.
+    pub fn subscribe(&self, queue: &Arc<ReadyQueue>, token: u64) -> bool {
         let mut all = self.0.lock();
         if all.is_closed {
-            return queue.push(token);
+            queue.push(token);
+            return false;
         }
         if all.by_queue.len() >= all.prune_at.max(PRUNE_AT_MIN) {
             all.by_queue
@@ -128,6 +130,7 @@ impl Subscribers {
         }
         all.by_queue
             .insert(queue.id, (Arc::downgrade(queue), token));
+        true
     }
 
     /// Call it after the change is visible to readers.
@@ -201,10 +204,10 @@ mod tests {
         let raft = partition.raft();
         raft.role.resign(raft.role().term);
         assert_eq!(woken().await, [3].into());
-        subscribe(4);
+        assert!(subscribe(4));
         registry.remove(&partition.topic_id(), 0);
         assert_eq!(woken().await, [4].into());
-        subscribe(5);
+        assert!(!subscribe(5));
         assert_eq!(queue.take(), [5].into());
     }
 }

@@ -173,10 +173,13 @@ impl Member {
         limits: FetchLimits,
     ) -> Option<Vec<i64>> {
         let confirmed_before = self.ledger.lock().confirmed.len();
-        let consumers = [Ok(self.consumer(&broker, index)?)];
+        let consumer = self.consumer(&broker, index)?;
+        let (due, resolve) = ((logd_proto::Uuid::ZERO, index).into(), |_| {
+            Ok(consumer.clone())
+        });
         let settings = broker.share.settings(&self.group);
-        let fetching = logd_share::fetch(&consumers, limits, &settings, std::future::pending());
-        let ranges = fetching.await.pop()?.ok()?.ranges.into_iter();
+        let fetching = logd_share::fetch(due, resolve, limits, &settings, std::future::pending());
+        let ranges = fetching.await.pop()?.1.ok()?.ranges.into_iter();
         let offsets: Vec<_> = ranges.flat_map(|range| range.offsets).collect();
         let ledger = &mut *self.ledger.lock();
         for id in offsets.iter().map(|offset| (index, *offset)) {

@@ -1,6 +1,6 @@
 //! ShareFetch and ShareAcknowledge.
 
-use super::super::fetch::downloads_max;
+use super::super::fetch::{downloads_max, read_conditions};
 use super::super::permission::Question;
 use super::super::{Answer, Context, Services, throttle};
 use super::{admit, check_id, check_member_id, status};
@@ -18,8 +18,8 @@ use logd_proto::messages::{
 };
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
 use logd_share::{
-    AcknowledgeType, Acknowledgement, AcquiredRecords, FINAL_EPOCH, FetchLimits, INITIAL_EPOCH,
-    PartitionConsumer, PartitionId, Session, ShareError,
+    AcknowledgeType, Acknowledgement, AcquiredRecords, DuePartitions, FINAL_EPOCH, FetchLimits,
+    INITIAL_EPOCH, PartitionConsumer, PartitionId, Session, ShareError,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -365,7 +365,8 @@ async fn serve_fetch(
     let added = added.flat_map(|t| t.partitions.iter().map(|p| (t.topic_id, p.partition_index)));
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten = forgotten.flat_map(|t| t.partitions.iter().map(|index| (t.topic_id, *index)));
-    let mut ids = session.session.update(added, forgotten)?;
+    let conditions = read_conditions(services, context);
+    let mut due = session.session.update(added, forgotten, conditions)?;
     let arrived = Instant::now();
     // Records are locked only afterwards, because this can take as long as a coordinator's failover.
     let mut confirmations = session
@@ -373,21 +374,21 @@ async fn serve_fetch(
         .await;
     limits.max_wait = limits.max_wait.saturating_sub(arrived.elapsed());
     if epoch == FINAL_EPOCH || request.is_renew_ack {
-        ids.clear();
+        due = DuePartitions::default();
         limits.max_wait = Duration::ZERO;
     }
     // A busy partition must not starve the rest. Taking turns by epoch would: clients alternate fetches and acknowledgements.
-    let first = rand::random_range(0..ids.len().max(1));
-    ids.rotate_left(first);
-    let consumers: Vec<_> = ids.iter().map(|id| session.consumer(*id)).collect();
-    let begun = Instant::now();
-    let acquiring = logd_share::fetch(&consumers, limits, &session.settings, services.stop());
+    let first = rand::random_range(0..due.ids.len().max(1));
+    due.ids.rotate_left(first);
+    let (begun, settings) = (Instant::now(), session.settings.clone());
+    let resolve = |id| session.consumer(id);
+    let acquiring = logd_share::fetch(due, resolve, limits, &settings, services.stop());
     let results = Box::pin(acquiring).await;
     *fetching = begun.elapsed();
 
     let has_news =
         |result: &Result<AcquiredRecords, _>| !result.as_ref().is_ok_and(|r| r.ranges.is_empty());
-    let results = ids.into_iter().zip(results);
+    let results = results.into_iter();
     let mut results: BTreeMap<_, _> = results
         .filter(|(_, r)| epoch == INITIAL_EPOCH || has_news(r))
         .collect_btree();

@@ -178,8 +178,9 @@ impl LogReader {
     }
 
     /// Puts `token` into the queue at the next change of this replica's offsets or role. Subscribe before the read.
-    pub fn subscribe(&self, queue: &Arc<ReadyQueue>, token: u64) {
-        self.replica.progress.subscribers.subscribe(queue, token);
+    /// Returns false if the replica has been removed.
+    pub fn subscribe(&self, queue: &Arc<ReadyQueue>, token: u64) -> bool {
+        self.replica.progress.subscribers.subscribe(queue, token)
     }
 
     /// The leader epoch, if [`Self::check_epoch`] would succeed without waiting for a majority.
