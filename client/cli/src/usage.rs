@@ -30,16 +30,40 @@ pub fn parsed(command: Command, line: impl Iterator<Item = OsString>) -> Result<
             let brief = command.mut_subcommands(with_brief_help);
             brief.try_get_matches_from(&line).err().unwrap_or(error)
         }
-        _ => with_top_level_tip(without_aliases(typed_alone(error, command, &line))),
+        _ => with_replacement_tip(without_aliases(typed_alone(error, command, &line))),
     })
 }
 
-/// Other tools have these commands below `topic`.
-fn with_top_level_tip(mut error: Error) -> Error {
-    if let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand)
-        && matches!(name.as_str(), "consume" | "produce" | "tail")
-    {
-        let tip = format!("use `logctl {name} TOPIC`");
+/// What to use in place of a command or an option of other tools, such as rpk.
+fn replacement(error: &Error) -> Option<String> {
+    let text = |kind| match error.get(kind) {
+        Some(ContextValue::String(text)) => text.as_str(),
+        _ => "",
+    };
+    let (option, value) = (
+        text(ContextKind::InvalidArg),
+        text(ContextKind::InvalidValue),
+    );
+    let tip = match text(ContextKind::InvalidSubcommand) {
+        name @ ("consume" | "produce" | "tail") => {
+            return Some(format!("use `logctl {name} TOPIC`"));
+        }
+        "acl" => "use `logctl acl`",
+        "user" => "use `logctl user`",
+        "maintenance" => "use `logctl node drain` and `logctl node resume`",
+        "container" => "use `logctl dev`",
+        "profile" => "use `--profile NAME`",
+        _ if option == "-X" => "use `--brokers`, `--tls` and `--user`",
+        _ if option.starts_with("--output") && matches!(value, "start" | "end") => {
+            "use `--offset`: `-o` selects the output format"
+        }
+        _ => return None,
+    };
+    Some(tip.to_owned())
+}
+
+fn with_replacement_tip(mut error: Error) -> Error {
+    if let Some(tip) = replacement(&error) {
         error.remove(ContextKind::SuggestedSubcommand);
         error.insert(
             ContextKind::Suggested,
@@ -136,8 +160,18 @@ mod tests {
     }
 
     #[test]
-    fn topic_consume_points_to_consume() {
-        let error = said(&["logctl", "topic", "consume", "orders"]);
-        assert!(error.contains("use `logctl consume TOPIC`"), "{error}");
+    fn the_commands_and_options_of_rpk_point_to_their_replacements() {
+        for (line, tip) in [
+            ("topic consume orders", "use `logctl consume TOPIC`"),
+            ("security acl list", "use `logctl acl`"),
+            ("cluster maintenance enable 2", "use `logctl node drain`"),
+            ("container start", "use `logctl dev`"),
+            ("topic list -X brokers=a:9092", "use `--brokers`"),
+            ("consume orders -o start", "use `--offset`"),
+        ] {
+            let words: Vec<_> = ["logctl"].into_iter().chain(line.split(' ')).collect();
+            let error = said(&words);
+            assert!(error.contains(tip), "{error}");
+        }
     }
 }

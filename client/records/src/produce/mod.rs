@@ -117,7 +117,7 @@ pub struct Options {
     /// [default: the topic's max.message.bytes]
     #[arg(long, value_name = "SIZE", value_parser = args::size)]
     max_record_size: Option<usize>,
-    /// Required acknowledgements (acks): all in-sync replicas, or the leader only (1)
+    /// Required acknowledgements (acks): logd waits for a majority with either; Kafka for the leader only with 1
     #[arg(long, value_name = "all|1", default_value = "all", value_parser = acks)]
     #[arg(allow_hyphen_values = true)]
     acks: Acks,
@@ -174,9 +174,10 @@ fn acks(text: &str) -> Result<Acks, String> {
     match text {
         "all" | "-1" => Ok(Acks::All),
         "leader" | "1" => Ok(Acks::Leader),
-        "none" | "0" => {
-            Err("acks=0 is not supported because delivery could not be reported; use 1 to wait for the leader only".to_owned())
-        }
+        "none" | "0" => Err(
+            "acks=0 is not supported because delivery could not be reported; use all or 1"
+                .to_owned(),
+        ),
         _ => Err("expected all or 1".to_owned()),
     }
 }
