@@ -46,6 +46,8 @@ MERGE = (
     compiles("released-api", 120, after=("test-build",)),
     Stage("upgrade", 120),
     Stage("clients", 170),
+    Stage("guides", 150),
+    Stage("wide-consumers", 100),
     Stage("migration", 100),
     Stage("cluster", 100),
     Stage("tree-histories", 100),

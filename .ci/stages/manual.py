@@ -24,7 +24,8 @@ from stages.manual_pages import HOSTS, PLACEHOLDERS, three_brokers
 from stages.manual_shell import Shell, commands_of
 
 DOCS = driver.ROOT / "docs"
-SCENARIOS = manual_pages.SCENARIOS | manual_guides.SCENARIOS | manual_production.SCENARIOS
+GUIDES = manual_guides.SCENARIOS | manual_production.SCENARIOS
+SCENARIOS = manual_pages.SCENARIOS | GUIDES
 # The shell stays as PID 1, to reap the brokers of `logctl dev`; when it exits, the kernel kills whatever is left.
 NAMESPACE_SETUP = """
 set -e
@@ -40,14 +41,14 @@ exit
 """
 
 
-def install_programs(directory: Path, tools: Path) -> None:
-    """Everything but logd and logctl. The guides need none of it."""
-    servers, kubernetes = (
-        Path(subprocess.check_output([driver.CI / installer, *packages], text=True).strip())
-        for installer, packages in (("stages/manual-install", ()), ("install-conda", control_plane.CONDA_PACKAGES))
-    )
-    programs = [driver.install("s3", "clients") / "bin/aws", driver.install("helm") / "bin/helm"]
-    programs += [*servers.glob("usr/*bin/*"), *kubernetes.glob("bin/kube-*"), kubernetes / "bin/etcd"]
+def install_programs(directory: Path, tools: Path, only_servers: bool) -> None:
+    """Everything but logd and logctl. The production guide needs only Debian's servers, and the other guides nothing."""
+    servers = Path(subprocess.check_output([driver.CI / "stages/manual-install"], text=True).strip())
+    programs, kubernetes = list(servers.glob("usr/*bin/*")), None
+    if not only_servers:
+        kubernetes = Path(subprocess.check_output([driver.CI / "install-conda", *control_plane.CONDA_PACKAGES], text=True).strip())
+        programs += [driver.install("s3", "clients") / "bin/aws", driver.install("helm") / "bin/helm"]
+        programs += [*kubernetes.glob("bin/kube-*"), kubernetes / "bin/etcd"]
     for program in programs:
         (directory / program.name).symlink_to(program)
     scripts = {
@@ -102,9 +103,9 @@ def main() -> None:
     parser = driver.parser(__doc__)
     parser.add_argument("--tools", help="the directory that .ci/install printed")
     parser.add_argument("--only", nargs="+", action="extend", metavar="REGEX", help="run the pages whose names match one of these")
-    parser.add_argument("--guides", action="store_true", help="run the tutorial and the application guides")
+    parser.add_argument("--guides", action="store_true", help="run the tutorial, the application guides and the production guide")
     options = driver.parse(parser)
-    patterns = (options.only or []) + [f"^{re.escape(name)}$" for name in manual_guides.SCENARIOS if options.guides]
+    patterns = (options.only or []) + [f"^{re.escape(name)}$" for name in GUIDES if options.guides]
     pages = {name: commands_of(DOCS / name) for name in select_pages(patterns or [""])}
     tools, programs = Path(options.tools or driver.install(".")).resolve(), options.scratch / "bin"
     (options.scratch / "tools").symlink_to(tools)
@@ -112,7 +113,7 @@ def main() -> None:
     for program in (Path(options.logd), options.logctl):
         (programs / program.name).symlink_to(program)
     if pages.keys() - manual_guides.SCENARIOS.keys():
-        install_programs(programs, tools)
+        install_programs(programs, tools, only_servers=pages.keys() <= GUIDES.keys())
     (options.scratch / "hosts").write_text(HOSTS)
     report = Report()
     with report.test("manual/inline commands"):

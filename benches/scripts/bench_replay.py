@@ -1,6 +1,6 @@
 """Measures how long a group coordinator takes to load a million committed offsets from one partition.
 
-Not a CI stage: docs/sizing.md has the result.
+Not a CI stage: benches/RESULTS.md has the result.
 """
 
 import struct
