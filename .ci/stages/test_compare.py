@@ -2,6 +2,7 @@
 
 import argparse
 import contextlib
+import html
 import json
 import os
 import pathlib
@@ -95,6 +96,64 @@ class CompareTest(unittest.TestCase):
         subprocess.run([args.bench, "report", "a.json", "b.json", "--out=."], cwd=self.home, check=True, capture_output=True)
         for tag in "<section", "<tr", "<circle":
             self.assertEqual((self.home / "report.html").read_text().count(tag), page.count(tag))
+
+    def applications(self):
+        """One small workload of each kind. All but the first share their topics."""
+        paced = {"producers": 2, "readers": 3, "rate": 100}
+        return [
+            self.workload(name="closed", topics=2, stream={"producers": 2, "readers": 1}),
+            self.workload(name="transaction", repeat={"operation": "transaction", "clients": 2}),
+            self.workload(name="sessions", stream=paced),
+            self.workload(name="no-sessions", stream=paced | {"fetchSessions": False}),
+            *(self.workload(name=name, repeat={"operation": name, "clients": 2}) for name in ("commit", "metadata", "endOffsets")),
+        ]
+
+    def check_applications(self):
+        trials = {trial["workload"]: trial for trial in self.trials()}
+        measured = {name: trial["measurements"][0] for name, trial in trials.items()}
+        self.assertEqual(len(trials), 7)
+        for name, measurement in measured.items():
+            self.assertGreater(measurement["acknowledged"], 0, name)
+            self.assertGreater(measurement["brokers"][0]["cpu_seconds"], 0, name)
+        for name in "sessions", "no-sessions":
+            self.assertEqual(measured[name]["acknowledged"], 30)
+            self.assertGreater(trials[name]["verified_records"], 40)
+        self.assertGreater(trials["closed"]["verified_records"], measured["closed"]["acknowledged"])
+        self.assertGreater(trials["transaction"]["verified_records"], 4 * measured["transaction"]["acknowledged"])
+        self.assertGreaterEqual(measured["metadata"]["partitions_listed"], 4)
+        self.assertEqual(sum(measured["closed"]["leader_counts"]), 8)
+        for row in "transactions/s", "commits/s", "CPU per record", "CPU per request", "CPU per listing":
+            self.assertIn(row, self.log.read_text())
+
+    def test_applications(self):
+        self.start(self.logd, "--brokers=3", *self.applications(), warmup=1)
+        self.expect_exit(0, "without fetch sessions")
+        self.check_applications()
+
+        results = json.loads((self.out / "results.json").read_text())
+        for trial in results["trials"]:
+            trial["cpu_shortage"] = {"sessions": "paced", "commit": "closed_loop"}.get(trial["workload"])
+        (self.home / "short.json").write_text(json.dumps(results))
+        report = subprocess.run([args.bench, "report", "short.json", "--out=."], cwd=self.home, check=True, capture_output=True, text=True)
+        for text in report.stdout, html.unescape((self.home / "report.html").read_text()):
+            self.assertIn("sessions: broker CPU per record, µs (logd: short of CPU in 1/1 rounds, not comparable)", text)
+            self.assertIn("commit: commits/s (logd: short of CPU in 1/1 rounds, clients compete)", text)
+            self.assertEqual(text.count("logd: short of CPU"), 4, "each in its table and in the summary")
+
+    def test_applications_on_kafka(self):
+        self.start("--system=kafka", f"--kafka-home={args.tools / 'java'}", *self.applications())
+        self.expect_exit(0, "Apache Kafka")
+        self.check_applications()
+
+    def test_logd_inherits_the_profile_path_and_exits_cleanly(self):
+        wrapper, profile = self.home / "logd", self.home / "profile"
+        wrapper.write_text(f'#!/bin/sh\ntrap : TERM\n"{args.logd}" "$@" && echo "$1" >> "$LLVM_PROFILE_FILE"\n')
+        wrapper.chmod(0o755)
+        # The first cluster is suspended when the run ends.
+        systems = f"--system=a=logd:{wrapper}", f"--system=b=logd:{wrapper}"
+        self.start(*systems, self.workload(repeat={"operation": "metadata", "clients": 1}), rounds=2, LLVM_PROFILE_FILE=str(profile))
+        self.expect_exit(0, "a / b")
+        self.assertEqual(profile.read_text().split().count("--data-dir"), 2)
 
     def test_clusters_alternate(self):
         self.start(self.logd, f"--system=other=logd:{args.logd}", self.workload(saturate=SATURATE, brokers=3), rounds=2, warmup=1)

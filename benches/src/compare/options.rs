@@ -12,7 +12,9 @@ pub struct Options {
     /// replicated-1000 (these five together: small-batches), default-batches-60s, default-sweep (these two:
     /// headline), load-sweep, single-record, large-batches, default-batches, medium-batches, replica-memory, beside-bulk,
     /// beside-cold-consumer, partitions-10000, queue-4-on-1, queue-4-on-12,
-    /// queue-100-on-1, queue-100-on-12, queue-latency (these five together: queues), or all
+    /// queue-100-on-1, queue-100-on-12, queue-latency (these five together: queues), keyed-stream, steady-stream,
+    /// fan-out, transactions, commits, wide-consumers, wide-consumers-no-sessions, metadata, end-offsets (these nine
+    /// together: applications), wide-consumers-1000, wide-consumers-10000, or all
     #[arg(value_name = "WORKLOAD", default_values = ["small-batches", "load-sweep"])]
     workloads: Vec<String>,
     /// TLS and login for a remote system: a file with librdkafka's security.protocol, ssl.* and sasl.* properties
@@ -27,7 +29,7 @@ pub struct Options {
     /// Measured time per workload, or per rate of a sweep, instead of each workload's own
     #[arg(long, value_name = "SECONDS", value_parser = seconds(0.1))]
     duration: Option<f64>,
-    /// Unmeasured load on each new topic, instead of each workload's own
+    /// Unmeasured load before each trial, instead of each workload's own
     #[arg(long, value_name = "SECONDS", value_parser = seconds(0.0))]
     warmup: Option<f64>,
     /// Unmeasured load on each new cluster, repeated until the rate stops rising. logd gets a tenth of this, once

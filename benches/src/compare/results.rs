@@ -39,6 +39,8 @@ pub struct Trial {
     /// What may have distorted the figures, in a few words each.
     #[serde(default)]
     pub caveats: Vec<String>,
+    /// Set if the machine was short of CPU during the measurement.
+    pub cpu_shortage: Option<CpuShortage>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -55,7 +57,7 @@ pub struct Measurement {
     pub disk_bytes_per_second: Option<f64>,
 }
 
-/// What the clients observed.
+/// What the clients observed. A workload of operations counts those in place of records.
 #[derive(Default, Serialize, Deserialize)]
 pub struct LoadStats {
     pub offered_rate: Option<u32>,
@@ -72,6 +74,8 @@ pub struct LoadStats {
     pub backlog_drain_seconds: Option<f64>,
     pub bulk_bytes_per_second: Option<f64>,
     pub anonymous_kb_per_replica: Option<f64>,
+    /// In a Metadata response, including those of internal topics.
+    pub partitions_listed: Option<usize>,
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -86,6 +90,24 @@ impl LoadStats {
     /// Latency up to the consumer, or up to the acknowledgement in a workload without consumers.
     pub fn latency(&self) -> Option<Latency> {
         self.end_to_end_latency.or(self.ack_latency)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CpuShortage {
+    /// At a fixed rate. Requests queue up and merge, which raises latency and lowers the CPU time per record.
+    Paced,
+    /// At the highest rate. The clients and the brokers compete for the cores.
+    ClosedLoop,
+}
+
+impl CpuShortage {
+    pub fn consequence(self) -> &'static str {
+        match self {
+            Self::Paced => "not comparable",
+            Self::ClosedLoop => "clients compete",
+        }
     }
 }
 
@@ -121,6 +143,19 @@ impl Results {
         let caveats: BTreeSet<_> = trials.flat_map(|trial| trial.caveats.clone()).collect();
         let text = Vec::from_iter(caveats).join(", ");
         (!text.is_empty()).then(|| format!("{}: {text}", system.name))
+    }
+
+    /// Says in how many rounds the system was short of CPU, if in any.
+    pub fn cpu_shortage(&self, workload: &Workload, system: &SystemInfo) -> Option<String> {
+        let trials = self.trials_of(workload, system);
+        let short: Vec<_> = trials.iter().filter_map(|t| t.cpu_shortage).collect();
+        Some(format!(
+            "{}: short of CPU in {}/{} rounds, {}",
+            system.name,
+            short.len(),
+            trials.len(),
+            short.first()?.consequence()
+        ))
     }
 
     /// Whether `other` ran different workloads on the same setup. Merging then keeps every ratio within one run.

@@ -1,7 +1,8 @@
 //! The schedule of a comparison.
 //!
-//! For each cluster size, every system is started and warmed once. In each round the systems take turns at running all
-//! workloads of that size, while the others are suspended. A system that fails drops out for that size.
+//! For each cluster size, every system is started once, and the workloads run in [`stages`]. A stage begins with each
+//! system's warm-up. In each round the systems then take turns at running the stage's workloads, while the others are
+//! suspended. A system that fails drops out for that size.
 
 use super::cluster::system::{System, SystemSpec};
 use super::cluster::{Cluster, Topology};
@@ -9,9 +10,9 @@ use super::disk::DiskChecks;
 use super::machine::Machine;
 use super::options::Options;
 use super::results::Results;
-use super::trial;
 use super::warmup::WarmupProgress;
-use super::workload::{Traffic, Workload};
+use super::workload::{Stream, Traffic, Workload};
+use super::{stages, trial};
 use crate::broker::turns;
 use anyhow::{Context, Result};
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -68,7 +69,7 @@ impl<'a> Runner<'a> {
             let system = System::prepare(spec, &self.options.clusters.kafka).await?;
             self.log(&format!("{}: {}", spec.name, system.info.version));
             self.results.systems.push(system.info.clone());
-            systems.push(system);
+            systems.push(system.suspendable());
         }
         let sizes: BTreeSet<_> = self
             .workloads
@@ -81,38 +82,48 @@ impl<'a> Runner<'a> {
                 .iter()
                 .filter(|workload| workload.brokers == size)
                 .collect();
-            for (index, system) in systems.iter().enumerate() {
-                if let Err(error) = self.start(index, system, size, &workloads).await {
-                    self.fail(index, error).await;
-                }
-            }
-            for round in 0..self.options.rounds as usize {
-                // The first round begins with the cluster that was started last and is still running.
-                for index in turns(round + 1, systems.len()) {
-                    if let Err(error) = self.take_turn(index, round, &workloads).await {
+            let pass_seconds = self.options.cluster_warmup / workloads.len() as f64;
+            for (number, stage) in stages::of(&workloads).iter().enumerate() {
+                for (index, system) in systems.iter().enumerate() {
+                    let prepare = async {
+                        if number == 0 {
+                            self.start(index, system, size).await?;
+                        }
+                        self.begin_stage(index, system, stage, pass_seconds).await
+                    };
+                    if let Err(error) = prepare.await {
                         self.fail(index, error).await;
                     }
                 }
+                for round in 0..self.options.rounds as usize {
+                    // The first round begins with the cluster that was warmed last and is still running.
+                    for index in turns(round + 1, systems.len()) {
+                        if let Err(error) = self.take_turn(index, round, stage).await {
+                            self.fail(index, error).await;
+                        }
+                    }
+                }
             }
-            self.clusters.clear();
+            for cluster in self.clusters.values() {
+                cluster.terminate().await;
+            }
+            self.remove_clusters().await;
         }
         Ok(())
     }
 
-    pub async fn shut_down(self) -> Results {
-        for cluster in self.clusters.into_values() {
-            cluster.shut_down().await;
-        }
+    pub async fn shut_down(mut self) -> Results {
+        self.remove_clusters().await;
         self.results
     }
 
-    async fn start(
-        &mut self,
-        index: usize,
-        system: &System,
-        size: u32,
-        workloads: &[&Workload],
-    ) -> Result<()> {
+    async fn remove_clusters(&mut self) {
+        while let Some((_, cluster)) = self.clusters.pop_first() {
+            cluster.shut_down().await;
+        }
+    }
+
+    async fn start(&mut self, index: usize, system: &System, size: u32) -> Result<()> {
         let name = &system.info.name;
         self.suspend_all_but(index);
         self.log(&format!("{name}: preparing a cluster of {size}"));
@@ -127,9 +138,29 @@ impl<'a> Runner<'a> {
         let cluster = &self.clusters[&index];
         cluster
             .supervise(&self.results.machine, cluster.wait_ready())
-            .await?;
+            .await
+    }
 
-        let (mut seconds, mut passes) = (self.options.cluster_warmup, self.options.warmup_passes);
+    /// Deletes the topics that the previous stage has kept, and warms the cluster for `workloads`.
+    async fn begin_stage(
+        &mut self,
+        index: usize,
+        system: &System,
+        workloads: &[&Workload],
+        pass_seconds: f64,
+    ) -> Result<()> {
+        let Some(cluster) = self.clusters.get(&index) else {
+            return Ok(());
+        };
+        let name = &system.info.name;
+        self.suspend_all_but(index);
+        let clear = async {
+            cluster.resume().await?;
+            cluster.delete_topics().await
+        };
+        cluster.supervise(&self.results.machine, clear).await?;
+
+        let (mut seconds, mut passes) = (pass_seconds, self.options.warmup_passes);
         if system.needs_warmup() {
             for workload in workloads {
                 self.warmups
@@ -147,7 +178,7 @@ impl<'a> Runner<'a> {
                 if self.warmups.get(&key).is_some_and(|warmup| warmup.is_warm) {
                     continue;
                 }
-                let workload = workload.for_cluster_warmup(seconds / workloads.len() as f64);
+                let workload = workload.for_cluster_warmup(seconds);
                 let progress = |text: &str| {
                     self.log(&format!(
                         "{name}: warm-up {pass}, {}: {text}",
@@ -193,10 +224,14 @@ impl<'a> Runner<'a> {
                 workload.name
             );
             let progress = |text: &str| self.log(&format!("{}: {label}: {text}", cluster.name));
+            let follows_deletion = round == 0 || !workload.keeps_topics();
+            let reports_latency = matches!(
+                workload.traffic,
+                Traffic::Paced { .. } | Traffic::Stream(Stream { rate: Some(_), .. })
+            );
             let disk = DiskChecks {
                 settle_limit: Duration::from_secs_f64(self.options.disk_settle),
-                settle_first: self.options.disk_baseline
-                    || matches!(workload.traffic, Traffic::Paced { .. }),
+                settle_first: self.options.disk_baseline || (reports_latency && follows_deletion),
                 baseline: self.options.disk_baseline
                     && index == 0
                     && workload.measures_write_rate(),

@@ -1,4 +1,4 @@
-//! The topics of one trial. Their partitions are numbered consecutively, topic by topic.
+//! The topics of one workload. Their partitions are numbered consecutively, topic by topic.
 
 use super::endpoint::Endpoint;
 use super::wait;
@@ -75,7 +75,11 @@ impl Topics {
                 .await
                 .with_context(|| format!("cannot create topic {name}"))?;
         }
-        wait::until("the new partitions", async || {
+        self.wait_ready().await
+    }
+
+    pub async fn wait_ready(&self) -> Result<()> {
+        wait::until("the partitions", async || {
             let is_ready =
                 |p: &&PartitionInfo| p.leader.is_some() && p.in_sync.len() == p.replicas.len();
             let ready = self.describe().await?.iter().filter(is_ready).count();
@@ -100,7 +104,11 @@ impl Topics {
     }
 
     pub async fn end_offsets(&self) -> Result<Vec<i64>> {
-        let admin = self.client.admin();
+        self.end_offsets_from(&self.client).await
+    }
+
+    pub async fn end_offsets_from(&self, client: &Client) -> Result<Vec<i64>> {
+        let admin = client.admin();
         let mut offsets = vec![0; self.partition_count()];
         for end in admin.offsets(&self.partitions(), OffsetAt::End).await? {
             offsets[self.index_of(&end.topic, end.partition)] =

@@ -1,9 +1,14 @@
 //! One workload on one cluster: create topics, warm up, measure, verify, delete the topics.
+//!
+//! A workload that keeps its topics uses those of the previous trial, and leaves it to the runner to delete them.
 
 use super::cluster::Cluster;
 use super::disk::{self, DiskChecks};
-use super::load::{LoadContext, PacedLoad, QueueConsumers, SaturatingLoad};
+use super::load::{
+    LoadContext, OperationLoad, PacedLoad, QueueConsumers, SaturatingLoad, StreamLoad,
+};
 use super::results::{LoadStats, Measurement, Trial};
+use super::shortage::cpu_shortage;
 use super::topics::Topics;
 use super::workload::{BulkLoad, Rate, Traffic, Workload};
 use super::{memory, usage};
@@ -21,8 +26,8 @@ pub async fn run(
     checks: DiskChecks,
     progress: &dyn Fn(&str),
 ) -> Result<Trial> {
-    let topics = cluster.create_topics(workload).await?;
-    let context = Arc::new(LoadContext::new(workload, topics.clone())?);
+    let (topics, context) = Box::pin(prepare_topics(cluster, workload)).await?;
+    let context = Arc::new(context);
     let warmup = Duration::from_secs_f64(workload.warmup_seconds);
     let duration = Duration::from_secs_f64(workload.duration_seconds);
     let mut meter = Meter {
@@ -30,6 +35,7 @@ pub async fn run(
         leaders: topics.describe().await?,
         topics,
         progress,
+        unit: workload.unit(),
         measurements: Vec::new(),
         settle_limit: checks.settle_limit,
         caveats: Vec::new(),
@@ -114,8 +120,24 @@ pub async fn run(
             }
             load.finish().await?
         }
+        (Traffic::Stream(stream), _) => {
+            let mut load = StreamLoad::connect(&context, *stream).await?;
+            load.run(warmup).await?;
+            meter.measure(load.run(duration)).await?;
+            load.finish().await?
+        }
+        (Traffic::Operations(operations), _) => {
+            let mut load = OperationLoad::connect(&context, *operations).await?;
+            load.run(warmup).await?;
+            meter.measure(load.run(duration)).await?;
+            load.finish().await?
+        }
     };
-    cluster.delete_topics().await?;
+    match workload.keeps_topics() {
+        // The next trial must not pay for writing this one's dirty pages.
+        true => cluster.sync().await?,
+        false => cluster.delete_topics().await?,
+    }
     if let (true, Some(directory)) = (checks.baseline, cluster.directory()) {
         meter.settle_disk(cluster).await?;
         let rate = disk::append_rate(directory, duration).await?;
@@ -125,10 +147,35 @@ pub async fn run(
     Ok(Trial {
         system: cluster.name.clone(),
         workload: workload.name.clone(),
+        cpu_shortage: cpu_shortage(workload, &meter.measurements),
         measurements: meter.measurements,
         verified_records,
         caveats: meter.caveats,
     })
+}
+
+async fn prepare_topics(
+    cluster: &Cluster,
+    workload: &Workload,
+) -> Result<(Arc<Topics>, LoadContext)> {
+    if !workload.keeps_topics() {
+        let topics = cluster.create_topics(workload).await?;
+        return Ok((topics.clone(), LoadContext::new(workload, topics)?));
+    }
+    let topics = match cluster.kept_topics() {
+        Some(topics) => {
+            topics.wait_ready().await?;
+            topics
+        }
+        None => {
+            let topics = cluster.create_topics(workload).await?;
+            LoadContext::new(workload, topics.clone())?.seed().await?;
+            cluster.sync().await?;
+            usage::settle(&cluster.pids()).await?;
+            topics
+        }
+    };
+    Ok((topics.clone(), LoadContext::at_end(workload, topics).await?))
 }
 
 /// Combines the clients' figures with the brokers'.
@@ -137,6 +184,7 @@ struct Meter<'a> {
     topics: Arc<Topics>,
     leaders: Vec<PartitionInfo>,
     progress: &'a dyn Fn(&str),
+    unit: &'static str,
     measurements: Vec<Measurement>,
     settle_limit: Duration,
     caveats: Vec<String>,
@@ -195,7 +243,7 @@ impl Meter<'_> {
                 ..light
             })
         };
-        self.measure(both).await?;
+        self.measure(Box::pin(both)).await?;
         self.measurements.rotate_right(1);
         if !bulk.cold_read {
             context.read_back().await?;
@@ -225,7 +273,7 @@ impl Meter<'_> {
             leader_counts: leader_counts.into_values().collect(),
             ..Measurement::default()
         };
-        (self.progress)(&summary(&measurement));
+        (self.progress)(&summary(&measurement, self.unit));
         self.measurements.push(measurement);
         Ok(())
     }
@@ -234,16 +282,22 @@ impl Meter<'_> {
 fn summary(
     Measurement {
         load,
+        usage,
         leader_changes,
         ..
     }: &Measurement,
+    unit: &str,
 ) -> String {
-    let mut text = format!("{:.0} records/s", load.records_per_second);
+    let mut text = format!("{:.0} {unit}s/s", load.records_per_second);
     if let (Some(rate), Some(latency)) = (load.offered_rate, load.latency()) {
         text += &format!(
             " of {rate}, p50 {:.1} ms, p99 {:.1} ms",
             latency.p50_ms, latency.p99_ms
         );
+    }
+    if !usage.brokers.is_empty() {
+        let cpu: f64 = usage.brokers.iter().map(|b| b.cpu_seconds).sum();
+        text += &format!(", brokers use {:.2} cores", cpu / usage.elapsed_seconds);
     }
     if let Some(error) = &load.first_error {
         text += &format!(", {} failed ({error})", load.failed);

@@ -1,12 +1,15 @@
 //! CPU time, threads and memory of the brokers, from /proc.
 
 use super::machine::{proc_field, proc_megabytes};
+use super::schedstat::ThreadTimes;
 use crate::broker::{cpu_in, cpu_of};
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// A process's user and system times in /proc are each rounded down to 10 ms.
+const STAT_ERROR: Duration = Duration::from_millis(20);
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Usage {
@@ -15,8 +18,18 @@ pub struct Usage {
     pub client_cpu_seconds: f64,
     /// All processes, and the time that a hypervisor took away.
     pub machine_cpu_seconds: f64,
+    /// Summed over the cores, including waits for I/O.
+    pub machine_idle_seconds: Option<f64>,
     /// Empty for a remote cluster.
     pub brokers: Vec<BrokerUsage>,
+}
+
+impl Usage {
+    pub fn idle_share(&self) -> Option<f64> {
+        let idle = self.machine_idle_seconds?;
+        let all = idle + self.machine_cpu_seconds;
+        (all > 0.0).then(|| idle / all)
+    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -24,6 +37,8 @@ pub struct BrokerUsage {
     pub cpu_seconds: f64,
     /// The part of `cpu_seconds` in a JVM's compiler threads. It is small once the JVM is warm.
     pub jit_cpu_seconds: Option<f64>,
+    /// How long runnable threads waited for a core, summed over the threads.
+    pub run_queue_seconds: Option<f64>,
     pub peak_threads: u32,
     pub peak_rss_mb: f64,
     /// RSS without mapped files.
@@ -45,9 +60,10 @@ impl BrokerUsage {
 
 /// Runs `work`, and measures the processes `pids` and this process meanwhile.
 pub async fn during<T>(pids: &[u32], work: impl Future<Output = Result<T>>) -> Result<(T, Usage)> {
-    let started = Instant::now();
-    let machine_before = machine_cpu()?;
     let jit_before: Vec<_> = pids.iter().copied().map(jit_cpu).collect();
+    let threads_before: Vec<_> = pids.iter().copied().map(ThreadTimes::read).collect();
+    let started = Instant::now();
+    let (busy_before, idle_before) = machine_times()?;
     let client_before = cpu_of(std::process::id())?;
     let brokers_before: Vec<_> = pids.iter().copied().map(cpu_of).collect::<Result<_>>()?;
     let mut brokers = vec![BrokerUsage::default(); pids.len()];
@@ -63,29 +79,43 @@ pub async fn during<T>(pids: &[u32], work: impl Future<Output = Result<T>>) -> R
             broker.sample(pid);
         }
     };
+    let (elapsed, (busy, idle)) = (started.elapsed(), machine_times()?);
+    let client_cpu = cpu_of(std::process::id())? - client_before;
     for (n, (broker, &pid)) in brokers.iter_mut().zip(pids).enumerate() {
+        let rounded = cpu_of(pid)?.saturating_sub(brokers_before[n]);
+        let threads = ThreadTimes::read(pid).since(&threads_before[n]);
+        // The threads' times are exact, but lack any thread that has exited.
+        let cpu = threads.map_or(rounded, |threads| {
+            threads.running.max(rounded.saturating_sub(STAT_ERROR))
+        });
+        broker.cpu_seconds = cpu.as_secs_f64();
+        broker.run_queue_seconds = threads.map(|threads| threads.waiting.as_secs_f64());
         broker.jit_cpu_seconds = jit_cpu(pid)
             .zip(jit_before[n])
             .map(|(now, before)| now.saturating_sub(before).as_secs_f64());
-        broker.cpu_seconds = cpu_of(pid)?.saturating_sub(brokers_before[n]).as_secs_f64();
     }
     let usage = Usage {
-        elapsed_seconds: started.elapsed().as_secs_f64(),
-        client_cpu_seconds: (cpu_of(std::process::id())? - client_before).as_secs_f64(),
-        machine_cpu_seconds: machine_cpu()?.saturating_sub(machine_before).as_secs_f64(),
+        elapsed_seconds: elapsed.as_secs_f64(),
+        client_cpu_seconds: client_cpu.as_secs_f64(),
+        machine_cpu_seconds: busy.saturating_sub(busy_before).as_secs_f64(),
+        machine_idle_seconds: Some(idle.saturating_sub(idle_before).as_secs_f64()),
         brokers,
     };
     Ok((output, usage))
 }
 
-fn machine_cpu() -> Result<Duration> {
+/// The busy and the idle time of all cores.
+fn machine_times() -> Result<(Duration, Duration)> {
     // The columns user, nice, system, irq, softirq and steal of proc_stat(5), in hundredths of a second.
     const BUSY: [usize; 6] = [1, 2, 3, 6, 7, 8];
+    // The columns idle and iowait.
+    const IDLE: [usize; 2] = [4, 5];
     let stat = std::fs::read_to_string("/proc/stat")?;
     let column = |&n: &usize| stat.split_whitespace().nth(n)?.parse::<u64>().ok();
-    Ok(Duration::from_millis(
-        BUSY.iter().filter_map(column).sum::<u64>() * 10,
-    ))
+    let sum = |columns: &[usize]| {
+        Duration::from_millis(columns.iter().filter_map(column).sum::<u64>() * 10)
+    };
+    Ok((sum(&BUSY), sum(&IDLE)))
 }
 
 /// Returns `None` for a process that is not a JVM.

@@ -31,7 +31,6 @@ impl RecordSet {
     }
 }
 
-#[derive(Default)]
 struct PartitionState {
     next_offset: i64,
     last_sequences: HashMap<usize, usize>,
@@ -46,8 +45,16 @@ pub struct Verifier {
 
 impl Verifier {
     pub fn new(partitions: usize) -> Self {
+        Self::starting_at(&vec![0; partitions])
+    }
+
+    pub fn starting_at(offsets: &[i64]) -> Self {
+        let state = |&next_offset| PartitionState {
+            next_offset,
+            last_sequences: HashMap::new(),
+        };
         Self {
-            partitions: (0..partitions).map(|_| PartitionState::default()).collect(),
+            partitions: offsets.iter().map(state).collect(),
             seen: RecordSet::default(),
             records: 0,
         }
@@ -87,6 +94,10 @@ impl Verifier {
         state.next_offset = offset + 1;
         self.records += 1;
         Ok(stamp)
+    }
+
+    pub fn next_offset(&self, partition: usize) -> i64 {
+        self.partitions[partition].next_offset
     }
 
     pub fn records(&self) -> u64 {

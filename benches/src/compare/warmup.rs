@@ -10,6 +10,7 @@ const JIT_SHARE_MAX: f64 = 0.05;
 #[derive(Default)]
 pub struct WarmupProgress {
     best_rate: f64,
+    best_efficiency: f64,
     was_flat: bool,
     pub is_warm: bool,
 }
@@ -19,17 +20,21 @@ impl WarmupProgress {
         let brokers = &pass.usage.brokers;
         let cpu: f64 = brokers.iter().map(|b| b.cpu_seconds).sum();
         let jit_cpu: f64 = brokers.iter().filter_map(|b| b.jit_cpu_seconds).sum();
-        let rate = match (pass.load.bulk_bytes_per_second, pass.load.offered_rate) {
-            (Some(bulk), _) => bulk,
-            // A paced rate cannot rise, but the records per second of CPU time can.
-            (None, Some(_)) if cpu > 0.0 => pass.load.acknowledged as f64 / cpu,
-            _ => pass.load.records_per_second,
+        let bulk = pass.load.bulk_bytes_per_second;
+        let rate = bulk.unwrap_or(pass.load.records_per_second);
+        // A rate that is paced or limited by the clients cannot rise, but the records per second of CPU time can.
+        let efficiency = match bulk {
+            None if cpu > 0.0 => pass.load.acknowledged as f64 / cpu,
+            _ => 0.0,
         };
-        let is_flat = rate < self.best_rate * RISE_MAX && jit_cpu <= cpu * JIT_SHARE_MAX;
+        let is_flat = rate < self.best_rate * RISE_MAX
+            && efficiency <= self.best_efficiency * RISE_MAX
+            && jit_cpu <= cpu * JIT_SHARE_MAX;
         // A remote cluster's compiler cannot be seen, so one slow pass proves too little.
         self.is_warm = is_flat && (self.was_flat || !brokers.is_empty());
         self.was_flat = is_flat;
         self.best_rate = self.best_rate.max(rate);
+        self.best_efficiency = self.best_efficiency.max(efficiency);
     }
 }
 
@@ -80,8 +85,9 @@ mod tests {
     }
 
     #[test]
-    fn a_paced_load_is_warm_when_its_cost_stops_falling() {
+    fn a_load_at_a_constant_rate_is_warm_when_its_cost_stops_falling() {
         let passes = [1.0, 0.6, 0.6].map(|cpu| (100, cpu, 0.0));
         assert_eq!(warm_at(Some(100), &passes), Some(2));
+        assert_eq!(warm_at(None, &passes), Some(2));
     }
 }

@@ -40,6 +40,8 @@ pub struct Kafka {
     jars: PathBuf,
     heap: String,
     pub version: String,
+    /// Whether the brokers will be stopped with SIGSTOP between their turns.
+    pub(super) is_suspendable: bool,
 }
 
 impl Kafka {
@@ -76,6 +78,7 @@ impl Kafka {
             jars,
             heap,
             version,
+            is_suspendable: false,
         })
     }
 
@@ -89,8 +92,13 @@ impl Kafka {
     ) -> Result<Command> {
         let parent = node.directory.as_path();
         let config = parent.join("server.properties");
+        let mut text = properties(node, cluster, settings);
+        if self.is_suspendable {
+            // Otherwise the controller fences the brokers after a suspension, which moves the leaders of kept topics.
+            text.insert_str(0, "broker.session.timeout.ms=86400000\n");
+        }
         fs::create_dir(parent)
-            .and_then(|()| fs::write(&config, properties(node, cluster, settings)))
+            .and_then(|()| fs::write(&config, text))
             .with_context(|| format!("cannot write {}", config.display()))?;
 
         let mut format = self.java(node)?;
@@ -169,6 +177,8 @@ fn properties(node: &Node, cluster: &[Node], settings: &BTreeMap<String, String>
          log.dirs=data\n\
          auto.create.topics.enable=false\n\
          offsets.topic.replication.factor={replicas}\n\
+         transaction.state.log.replication.factor={replicas}\n\
+         transaction.state.log.min.isr={min_isr}\n\
          share.coordinator.state.topic.replication.factor={replicas}\n\
          share.coordinator.state.topic.min.isr={min_isr}\n\
          min.insync.replicas={min_isr}\n\

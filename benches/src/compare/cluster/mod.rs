@@ -19,13 +19,15 @@ use rustix::process::Signal;
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use system::{Backend, Installation, System};
 use tempfile::TempDir;
 
-/// Time for the heartbeat and election timeouts that expired during a suspension to take effect.
+/// Time for the heartbeat and election timeouts between brokers that expired during a suspension to take effect.
 const RESUME_DELAY: Duration = Duration::from_secs(3);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Above the 30 s that logd allows itself for a graceful shutdown.
+const STOP_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Clone, Copy)]
 pub enum Topology {
@@ -44,7 +46,8 @@ pub struct Cluster {
     witness: Option<Process>,
     directory: Option<TempDir>,
     is_suspended: Cell<bool>,
-    /// The topics of the current trial.
+    is_logd: bool,
+    /// The topics of the current trial, or those that the current stage keeps.
     topics: RefCell<Vec<Arc<Topics>>>,
 }
 
@@ -102,6 +105,7 @@ impl Cluster {
             brokers,
             witness,
             directory: Some(directory),
+            is_logd: matches!(installation, Installation::Logd(_)),
             ..Self::default()
         })
     }
@@ -175,7 +179,9 @@ impl Cluster {
     pub async fn resume(&self) -> Result<()> {
         if self.is_suspended.take() {
             self.signal(Signal::CONT);
-            tokio::time::sleep(RESUME_DELAY).await;
+            if self.brokers.len() > 1 {
+                tokio::time::sleep(RESUME_DELAY).await;
+            }
             self.wait_ready().await?;
         }
         Ok(())
@@ -193,7 +199,11 @@ impl Cluster {
         Ok(topics)
     }
 
-    /// Deletes the current trial's topics and flushes dirty pages, so that the next trial pays for neither.
+    pub fn kept_topics(&self) -> Option<Arc<Topics>> {
+        self.topics.borrow().first().cloned()
+    }
+
+    /// Deletes all topics of the harness and flushes dirty pages, so that the next trial pays for neither.
     pub async fn delete_topics(&self) -> Result<()> {
         let all = self.topics.borrow().clone();
         if all.is_empty() {
@@ -227,7 +237,7 @@ impl Cluster {
             .context("cannot evict the data directory from the page cache")
     }
 
-    async fn sync(&self) -> Result<()> {
+    pub async fn sync(&self) -> Result<()> {
         if let Some(directory) = &self.directory {
             let directory = std::fs::File::open(directory)?;
             tokio::task::spawn_blocking(|| rustix::fs::syncfs(directory))
@@ -237,7 +247,23 @@ impl Cluster {
         Ok(())
     }
 
-    /// Like dropping the cluster, but also deletes the topics of an unfinished trial from a remote one.
+    /// Lets logd exit by itself, because an instrumented build writes its profile only then.
+    pub async fn terminate(&self) {
+        if !self.is_logd {
+            return;
+        }
+        self.signal(Signal::TERM);
+        self.signal(Signal::CONT);
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        for process in self.processes() {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if let Err(error) = process.wait_for_success(left).await {
+                eprintln!("{}: warning: after SIGTERM, {error}", self.name);
+            }
+        }
+    }
+
+    /// Like dropping the cluster, which kills local brokers, but also deletes the remaining topics from a remote one.
     pub async fn shut_down(self) {
         if self.brokers.is_empty() {
             let deleted = tokio::time::timeout(CLEANUP_TIMEOUT, self.delete_topics()).await;

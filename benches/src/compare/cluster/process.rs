@@ -101,12 +101,13 @@ impl Process {
             .map_or(Ok(()), |status| Err(self.exit_error(status)))
     }
 
-    pub async fn wait_for_success(self, timeout: Duration) -> Result<()> {
+    pub async fn wait_for_success(&self, timeout: Duration) -> Result<()> {
         let started = Instant::now();
-        while started.elapsed() < timeout {
+        loop {
             match self.exit_status()? {
                 Some(status) if status.success() => return Ok(()),
                 Some(status) => return Err(self.exit_error(status)),
+                None if started.elapsed() >= timeout => break,
                 None => tokio::time::sleep(Duration::from_millis(50)).await,
             }
         }

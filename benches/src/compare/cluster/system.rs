@@ -116,6 +116,14 @@ impl System {
         Ok(Self { info, backend })
     }
 
+    /// Prepares the system's clusters for being suspended.
+    pub fn suspendable(mut self) -> Self {
+        if let Backend::Local(Installation::Kafka(kafka)) = &mut self.backend {
+            kafka.is_suspendable = true;
+        }
+        self
+    }
+
     /// A local logd has no JIT compiler. A remote cluster may have one.
     pub fn needs_warmup(&self) -> bool {
         !matches!(self.backend, Backend::Local(Installation::Logd(_)))

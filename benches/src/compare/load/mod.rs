@@ -2,26 +2,31 @@
 
 mod consumers;
 mod histogram;
+mod operations;
 mod paced;
 mod producers;
 mod queue;
+mod readers;
 mod saturating;
+mod stream;
 mod transport;
 mod worker;
 
+pub use operations::OperationLoad;
 pub use paced::PacedLoad;
 pub use queue::QueueConsumers;
 pub use saturating::SaturatingLoad;
+pub use stream::StreamLoad;
 pub use worker::Worker;
 
-use super::payload::PayloadPool;
+use super::payload::{PayloadPool, Stamp};
 use super::topics::Topics;
 use super::verifier::{RecordSet, Verifier};
 use super::wait::TIMEOUT;
 use super::workload::Workload;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use histogram::LatencyHistogram;
-use logd_client::StartAt;
+use logd_client::{ConsumerBuilder, Record, StartAt};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,6 +34,8 @@ use std::time::Instant;
 
 pub struct LoadContext {
     topics: Arc<Topics>,
+    /// Where this trial's records begin in each partition.
+    start_offsets: Vec<i64>,
     payloads: PayloadPool,
     /// The origin of intended send times.
     epoch: Instant,
@@ -70,6 +77,7 @@ impl Deliveries {
 impl LoadContext {
     pub fn new(workload: &Workload, topics: Arc<Topics>) -> Result<Self> {
         Ok(Self {
+            start_offsets: vec![0; topics.partition_count()],
             topics,
             payloads: PayloadPool::new(&workload.payload, workload.message_size)?,
             epoch: Instant::now(),
@@ -77,13 +85,61 @@ impl LoadContext {
         })
     }
 
-    /// Reads and verifies all partitions from their start. Returns the number of records.
+    /// For topics that hold the records of earlier trials.
+    pub async fn at_end(workload: &Workload, topics: Arc<Topics>) -> Result<Self> {
+        Ok(Self {
+            start_offsets: topics.end_offsets().await?,
+            ..Self::new(workload, topics)?
+        })
+    }
+
+    /// Gives each partition of new topics a record, because a first append costs more than later ones.
+    pub async fn seed(&self) -> Result<()> {
+        self.write_to_each_partition(0).await?;
+        ensure!(
+            self.topics.end_offsets().await?.iter().all(|&end| end == 1),
+            "verification failed: an end offset is not 1 after the first record"
+        );
+        Ok(())
+    }
+
+    async fn write_to_each_partition(&self, producer: usize) -> Result<()> {
+        let client = self.topics.client.producer().build();
+        let mut deliveries = Vec::new();
+        for (sequence, (topic, partition)) in self.topics.partitions().iter().enumerate() {
+            let record = self.keyed_record(producer, sequence, Instant::now());
+            deliveries.push(client.send(topic, record.partition(*partition)).await?);
+        }
+        for delivery in deliveries {
+            delivery.await.context("a record was not delivered")?;
+        }
+        Ok(())
+    }
+
+    /// A record with a random key.
+    fn keyed_record(&self, producer: usize, sequence: usize, due: Instant) -> Record {
+        let stamp = Stamp {
+            producer,
+            sequence,
+            intended: due - self.epoch,
+        };
+        let (key, mut value) = (rand::random::<[u8; 4]>(), Vec::new());
+        self.payloads.encode(stamp, Some(&key), &mut value);
+        Record::value(value).key(key.to_vec())
+    }
+
+    /// Reads and verifies this trial's records in all partitions. Returns their number.
     pub async fn read_back(&self) -> Result<u64> {
+        self.read_back_with(self.topics.client.consumer()).await
+    }
+
+    async fn read_back_with(&self, consumer: ConsumerBuilder) -> Result<u64> {
         let end_offsets = self.topics.end_offsets().await?;
-        let mut verifier = Verifier::new(end_offsets.len());
-        let mut consumer = self.topics.client.consumer().build();
-        for (topic, partition) in self.topics.partitions() {
-            consumer.assign(&topic, partition, StartAt::Offset(0));
+        let mut verifier = Verifier::starting_at(&self.start_offsets);
+        let mut consumer = consumer.build();
+        for ((topic, partition), &start) in self.topics.partitions().iter().zip(&self.start_offsets)
+        {
+            consumer.assign(topic, *partition, StartAt::Offset(start));
         }
         while let lag @ 1.. = verifier.lag(&end_offsets) {
             let records = tokio::time::timeout(TIMEOUT, consumer.next_batch())

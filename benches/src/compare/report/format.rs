@@ -1,6 +1,6 @@
 //! Numbers and workloads in words.
 
-use crate::compare::workload::{KeyDistributor, Rate, Traffic, Workload};
+use crate::compare::workload::{KeyDistributor, Operation, Rate, Traffic, Workload};
 
 /// A non-negative number with thousands separators, and with decimals only below 100.
 pub fn number(value: f64) -> String {
@@ -65,6 +65,26 @@ pub fn describe(workload: &Workload) -> String {
                 Rate::Sweep(_) => "each rate".into(),
             });
         }
+        Traffic::Stream(stream) => parts.extend([
+            count(stream.producers, "keyed producer"),
+            count(stream.readers, "consumer")
+                + match stream.fetch_sessions {
+                    true => " with fetch sessions",
+                    false => " without fetch sessions",
+                },
+            stream
+                .rate
+                .map_or("saturated".into(), |rate| count(rate, "record") + "/s"),
+        ]),
+        Traffic::Operations(operations) => parts.push(
+            count(operations.clients, "client")
+                + match operations.operation {
+                    Operation::Transaction => " committing transactions",
+                    Operation::Commit => " committing offsets",
+                    Operation::Metadata => " requesting the metadata of all topics",
+                    Operation::EndOffsets => " listing all end offsets",
+                },
+        ),
     }
     parts.extend(workload.bulk_load.map(|bulk| match bulk.cold_read {
         true => "beside a consumer that reads from disk what was written".into(),
@@ -80,7 +100,7 @@ pub fn describe(workload: &Workload) -> String {
     let queue = workload.queue.map_or(String::new(), |queue| {
         let when = match workload.traffic {
             Traffic::Saturating(_) => "afterwards",
-            Traffic::Paced { .. } => "as they arrive",
+            _ => "as they arrive",
         };
         format!(
             " A share group of {} accepts the records {when}.",

@@ -2,7 +2,7 @@
 
 use crate::compare::results::Measurement;
 use crate::compare::usage::{BrokerUsage, Usage};
-use crate::compare::workload::{Rate, RequestShape, Sweep, Traffic, Workload};
+use crate::compare::workload::{Operation, Rate, RequestShape, Sweep, Traffic, Workload};
 
 type Extractor = Box<dyn Fn(&[Measurement]) -> Option<f64>>;
 
@@ -64,6 +64,14 @@ pub fn of(workload: &Workload) -> Vec<Metric> {
             Rate::Fixed { .. } => fixed_rate(),
             Rate::Sweep(search) => sweep(search),
         },
+        Traffic::Stream(stream) => application("record", stream.rate.is_some()),
+        Traffic::Operations(operations) => application(
+            workload.unit(),
+            matches!(
+                operations.operation,
+                Operation::Metadata | Operation::EndOffsets
+            ),
+        ),
     };
     let stored_bytes = workload.message_size as f64 * f64::from(workload.replication_factor());
     metrics.extend([
@@ -77,7 +85,9 @@ pub fn of(workload: &Workload) -> Vec<Metric> {
         Metric::peak("peak RSS per broker, MB", |b| b.peak_rss_mb),
         Metric::peak("peak anonymous RSS per broker, MB", |b| b.peak_anonymous_mb),
         Metric::total("leader changes", |m| m.leader_changes as f64),
-        Metric::total("failed records", |m| m.load.failed as f64),
+        Metric::total(&format!("failed {}s", workload.unit()), |m| {
+            m.load.failed as f64
+        }),
         Metric::new("JIT compiler CPU, cores", |all| {
             average_cores(all, |usage| {
                 usage
@@ -93,6 +103,15 @@ pub fn of(workload: &Workload) -> Vec<Metric> {
                     (usage.machine_cpu_seconds - usage.client_cpu_seconds - broker_cpu(usage))
                         .max(0.0),
                 )
+            })
+        }),
+        Metric::single("idle time of the machine, %", |m| {
+            Some(m.usage.idle_share()? * 100.0)
+        }),
+        Metric::new("broker threads waiting for a core", |all| {
+            average_cores(all, |usage| {
+                let waits = usage.brokers.iter().filter_map(|b| b.run_queue_seconds);
+                waits.reduce(|a, b| a + b)
             })
         }),
     ]);
@@ -118,6 +137,23 @@ fn saturating(shape: RequestShape, message_size: usize) -> Vec<Metric> {
         metrics.push(Metric::single("broker CPU per GB, s", move |m| {
             Some(cpu_per_record(m)? * 1e3 / message_size as f64)
         }));
+    }
+    metrics
+}
+
+fn application(unit: &str, is_cpu_the_headline: bool) -> Vec<Metric> {
+    let mut metrics = vec![
+        Metric::single(&format!("{unit}s/s"), throughput),
+        Metric::single(&format!("broker CPU per {unit}, µs"), cpu_per_record),
+        Metric::single("latency p50, ms", p50),
+        Metric::single("latency p99, ms", p99),
+        Metric::single("partitions in a response", |m| {
+            Some(m.load.partitions_listed? as f64)
+        }),
+        Metric::single("client CPU, cores", client_cores),
+    ];
+    if is_cpu_the_headline {
+        metrics.swap(0, 1);
     }
     metrics
 }

@@ -71,16 +71,21 @@ fn columns(results: &Results) -> Vec<String> {
     names.chain(ratios).collect()
 }
 
-/// The first row, which the summary repeats, carries the caveats.
+/// The first row, which the summary repeats, carries the caveats and any shortage of CPU.
 fn rows(results: &Results, workload: &Workload) -> Vec<Row> {
     let metrics = metrics::of(workload).into_iter();
     let mut rows: Vec<_> = metrics
         .filter_map(|metric| row(results, workload, metric))
         .collect();
     if let Some(first) = rows.first_mut() {
-        let systems = results.systems.iter();
-        for caveats in systems.filter_map(|system| results.caveats(&[workload], system)) {
-            first.label += &format!(" ({caveats})");
+        for system in &results.systems {
+            let caveats = results.caveats(&[workload], system);
+            for note in caveats
+                .into_iter()
+                .chain(results.cpu_shortage(workload, system))
+            {
+                first.label += &format!(" ({note})");
+            }
         }
     }
     rows

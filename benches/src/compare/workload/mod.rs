@@ -33,6 +33,17 @@ const QUEUES: &[(&str, &str)] = embed![
     "queue-latency"
 ];
 const HEADLINE: &[(&str, &str)] = embed!["default-batches-60s", "default-sweep"];
+const APPLICATIONS: &[(&str, &str)] = embed![
+    "keyed-stream",
+    "steady-stream",
+    "fan-out",
+    "transactions",
+    "commits",
+    "wide-consumers",
+    "wide-consumers-no-sessions",
+    "metadata",
+    "end-offsets"
+];
 const OTHERS: &[(&str, &str)] = embed![
     "load-sweep",
     "single-record",
@@ -42,7 +53,9 @@ const OTHERS: &[(&str, &str)] = embed![
     "default-batches",
     "beside-bulk",
     "beside-cold-consumer",
-    "partitions-10000"
+    "partitions-10000",
+    "wide-consumers-1000",
+    "wide-consumers-10000"
 ];
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -123,6 +136,52 @@ pub enum Traffic {
     Saturating(RequestShape),
     /// Open loop: librdkafka clients on a schedule.
     Paced { clients: Clients, rate: Rate },
+    /// Keyed records from idempotent producers, to consumers that each read all of them.
+    Stream(Stream),
+    /// Closed loop: clients that each repeat one operation.
+    Operations(Operations),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Stream {
+    pub producers: u32,
+    pub readers: u32,
+    /// Records per second over all producers. `None` is a closed loop.
+    pub rate: Option<u32>,
+    #[serde(default = "enabled")]
+    pub fetch_sessions: bool,
+}
+
+fn enabled() -> bool {
+    true
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Operations {
+    pub operation: Operation,
+    pub clients: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Operation {
+    Transaction,
+    Commit,
+    Metadata,
+    EndOffsets,
+}
+
+impl Operation {
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Transaction => "transaction",
+            Self::Commit => "commit",
+            Self::Metadata => "request",
+            Self::EndOffsets => "listing",
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -193,6 +252,19 @@ impl Workload {
             && self.memory_after_batches.is_none()
     }
 
+    /// Whether the topics last from the cluster's warm-up to the last round, instead of for one trial.
+    pub fn keeps_topics(&self) -> bool {
+        matches!(self.traffic, Traffic::Stream(_) | Traffic::Operations(_))
+    }
+
+    /// What the workload's rate counts.
+    pub fn unit(&self) -> &'static str {
+        match self.traffic {
+            Traffic::Operations(operations) => operations.operation.noun(),
+            _ => "record",
+        }
+    }
+
     pub fn sweep(&self) -> Option<Sweep> {
         match self.traffic {
             Traffic::Paced {
@@ -224,9 +296,13 @@ impl Workload {
                 backlog: None,
             };
         }
+        let (topics, partitions_per_topic) = match self.keeps_topics() {
+            true => (self.topics, self.partitions_per_topic),
+            false => (1, self.partitions().min(100)),
+        };
         Workload {
-            topics: 1,
-            partitions_per_topic: self.partitions().min(100),
+            topics,
+            partitions_per_topic,
             warmup_seconds: 0.0,
             duration_seconds: seconds,
             traffic,
@@ -242,11 +318,13 @@ pub fn load(argument: &str) -> Result<Vec<Workload>> {
         .iter()
         .chain(HEADLINE)
         .chain(OTHERS)
-        .chain(QUEUES);
+        .chain(QUEUES)
+        .chain(APPLICATIONS);
     let built_in: Vec<_> = match argument {
         "all" => all.collect(),
         "small-batches" => SMALL_BATCHES.iter().collect(),
         "headline" => HEADLINE.iter().collect(),
+        "applications" => APPLICATIONS.iter().collect(),
         "queues" => QUEUES.iter().collect(),
         _ => all.filter(|(name, _)| *name == argument).collect(),
     };

@@ -3,8 +3,8 @@
 //! Every field takes effect or is an error.
 
 use super::{
-    Backlog, BulkLoad, Clients, KeyDistributor, Payload, Queue, Rate, RequestShape, SECONDS_MAX,
-    Sweep, Traffic, Workload, in_range,
+    Backlog, BulkLoad, Clients, KeyDistributor, Operations, Payload, Queue, Rate, RequestShape,
+    SECONDS_MAX, Stream, Sweep, Traffic, Workload, in_range,
 };
 use crate::compare::payload::STAMP_BYTES;
 use anyhow::{Context, Result, bail, ensure};
@@ -49,6 +49,8 @@ struct WorkloadFile {
     producer_config: Option<BTreeMap<String, String>>,
     sweep: Option<Sweep>,
     saturate: Option<RequestShape>,
+    stream: Option<Stream>,
+    repeat: Option<Operations>,
     bulk_load: Option<BulkLoad>,
     queue: Option<Queue>,
     memory_after_batches: Option<u32>,
@@ -166,24 +168,34 @@ impl WorkloadFile {
                 &[("consumerBacklogSizeGB", backlog.is_some())],
             )?;
         }
-        let rate = match (self.producer_rate, self.sweep, self.saturate) {
-            (None, None, Some(shape)) => return self.saturating(shape),
-            (None, Some(sweep), None) => {
+        let kinds = [
+            self.producer_rate.is_some(),
+            self.sweep.is_some(),
+            self.saturate.is_some(),
+            self.stream.is_some(),
+            self.repeat.is_some(),
+        ];
+        ensure!(
+            kinds.into_iter().filter(|&is_set| is_set).count() == 1,
+            "set exactly one of producerRate, sweep, saturate, stream and repeat"
+        );
+        let rate = match (self.producer_rate, self.sweep) {
+            (None, None) => return self.without_librdkafka(),
+            (None, Some(sweep)) => {
                 in_range("startRate", sweep.start_rate, 100..=RATE_MAX)?;
                 if let Some(limit) = sweep.p99_limit_ms {
                     in_range("p99LimitMs", limit, 0.001..=60_000.0)?;
                 }
                 Rate::Sweep(sweep)
             }
-            (Some(0), None, None) => Rate::Sweep(Sweep {
+            (Some(0), _) => Rate::Sweep(Sweep {
                 start_rate: 10_000,
                 p99_limit_ms: None,
             }),
-            (Some(rate), None, None) => Rate::Fixed {
+            (Some(rate), _) => Rate::Fixed {
                 rate: in_range("producerRate", rate, 0..=RATE_MAX)?,
                 backlog,
             },
-            _ => bail!("set exactly one of producerRate, sweep and saturate"),
         };
         Ok(Traffic::Paced {
             clients: self.clients(topics)?,
@@ -191,9 +203,23 @@ impl WorkloadFile {
         })
     }
 
-    fn saturating(&self, shape: RequestShape) -> Result<Traffic> {
+    fn without_librdkafka(&self) -> Result<Traffic> {
+        let clients = 1..=CLIENTS_MAX as u32;
+        let (field, traffic) = if let Some(stream) = self.stream {
+            in_range("stream.producers", stream.producers, clients.clone())?;
+            in_range("stream.readers", stream.readers, clients)?;
+            in_range("stream.rate", stream.rate.unwrap_or(1), 1..=RATE_MAX)?;
+            ("stream", Traffic::Stream(stream))
+        } else if let Some(operations) = self.repeat {
+            in_range("repeat.clients", operations.clients, clients)?;
+            ("repeat", Traffic::Operations(operations))
+        } else {
+            let shape = self.saturate.context("saturate is missing")?;
+            check_shape(shape, self.message_size)?;
+            ("saturate", Traffic::Saturating(shape))
+        };
         reject(
-            "with saturate",
+            &format!("with {field}"),
             &[
                 ("keyDistributor", self.key_distributor.is_some()),
                 ("producersPerTopic", self.producers_per_topic.is_some()),
@@ -208,8 +234,7 @@ impl WorkloadFile {
                 ("producerConfig", self.producer_config.is_some()),
             ],
         )?;
-        check_shape(shape, self.message_size)?;
-        Ok(Traffic::Saturating(shape))
+        Ok(traffic)
     }
 
     fn bulk_load(&self) -> Result<Option<BulkLoad>> {
@@ -368,7 +393,44 @@ mod tests {
 
     #[test]
     fn built_in_workloads_are_valid() {
-        assert_eq!(super::super::load("all").unwrap().len(), 21);
+        assert_eq!(super::super::load("all").unwrap().len(), 32);
+    }
+
+    #[test]
+    fn streams_and_operations_are_validated() {
+        let stream = "stream: {producers: 1, readers: 2}";
+        let Traffic::Stream(parsed) = with(stream).unwrap().traffic else {
+            panic!("not a stream")
+        };
+        assert_eq!((parsed.rate, parsed.fetch_sessions), (None, true));
+        for (fields, expected) in [
+            ("stream: {producers: 1, readers: 0}", "stream.readers must"),
+            (
+                "stream: {producers: 1, readers: 1, rate: 0}",
+                "stream.rate must",
+            ),
+            (
+                "repeat: {operation: commit, clients: 0}",
+                "repeat.clients must",
+            ),
+            ("repeat: {operation: fetch, clients: 1}", "endOffsets"),
+            (&format!("{stream}\nproducerRate: 1"), "exactly one of"),
+            (
+                &format!("{stream}\nproducersPerTopic: 1"),
+                "no effect with stream",
+            ),
+            (&format!("{stream}\nqueue: {{consumers: 1}}"), "queue needs"),
+        ] {
+            let error = format!("{:#}", with(fields).unwrap_err());
+            assert!(error.contains(expected), "{fields}: {error}");
+        }
+    }
+
+    #[test]
+    fn kept_topics_are_warmed_at_their_real_size() {
+        let warmed = |name| super::super::load(name).unwrap()[0].for_cluster_warmup(1.0);
+        assert_eq!(warmed("wide-consumers-10000").partitions(), 10_000);
+        assert_eq!(warmed("partitions-10000").partitions(), 100);
     }
 
     #[test]

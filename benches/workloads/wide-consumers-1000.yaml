@@ -1,0 +1,11 @@
+# With wide-consumers-10000, shows how the cost of a fetch grows with idle partitions.
+name: wide-consumers-1000
+brokers: 3
+partitionsPerTopic: 1000
+messageSize: 200
+warmupSeconds: 0.5
+durationSeconds: 5
+stream:
+  producers: 1
+  readers: 4
+  rate: 100
