@@ -4,6 +4,7 @@ pub mod kafka;
 pub mod logd;
 pub mod node;
 pub mod process;
+mod removal;
 pub mod system;
 
 use super::endpoint::Endpoint;
@@ -264,8 +265,12 @@ impl Cluster {
     }
 
     /// Like dropping the cluster, which kills local brokers, but also deletes the remaining topics from a remote one.
-    pub async fn shut_down(self) {
-        if self.brokers.is_empty() {
+    pub async fn shut_down(mut self) {
+        if let Some(directory) = &self.directory {
+            self.brokers.clear();
+            self.witness = None;
+            removal::remove_leaf_directories(directory.path());
+        } else {
             let deleted = tokio::time::timeout(CLEANUP_TIMEOUT, self.delete_topics()).await;
             if !matches!(deleted, Ok(Ok(()))) {
                 eprintln!(
