@@ -293,7 +293,7 @@ def main() -> None:
     if os.environ.get("APART"):
         try_all(packages, scratch)
     scratch.mkdir()
-    programs = [] if options.build else ["--programs", options.logd.resolve().parent]
+    programs = ["--pgo"] if options.build else ["--programs", options.logd.resolve().parent]
     subprocess.run([ROOT / "docker/package", packages, *programs], check=True)
     environment = {key: value for key, value in os.environ.items() if not key.startswith(("LOGD_", "LOGCTL_"))}
     apart = ["unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "bash", "-c", SET_APART, "bash", sys.executable, *sys.argv]
