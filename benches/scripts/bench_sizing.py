@@ -55,8 +55,8 @@ WITH_TLS = Workload("16 KB batches, 1 group, TLS", 20_000, 15, groups=1)
 
 def predicted_cores(bytes_per_second: float, batches_per_second: float, groups: int, tls: bool) -> float:
     """For all brokers together."""
-    batch_cores = 0.4e-3 * min(batches_per_second, 2000) + 0.08e-3 * max(batches_per_second - 2000, 0)
-    cores = 0.1 + 8 * bytes_per_second / GB + batch_cores + groups * (0.5 * bytes_per_second / GB + batch_cores / 5)
+    batch_cores = 0.7e-3 * min(batches_per_second, 1000) + 0.08e-3 * max(batches_per_second - 1000, 0)
+    cores = 0.2 + 8 * bytes_per_second / GB + batch_cores + groups * (0.5 * bytes_per_second / GB + batch_cores / 10)
     return cores * (1.3 if tls else 1)
 
 
