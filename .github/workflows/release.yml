@@ -24,10 +24,10 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
       - name: Check that the tag is the workspace version
         run: docker/check-version "$GITHUB_REF_NAME"
-      - run: docker/package packages
+      - run: docker/package packages --pgo
       - name: Check that the image starts # It has no libraries, so only static binaries can.
         run: |
           docker load -i packages/logd-*-image.tar
