@@ -1,0 +1,73 @@
+"""Runs every client through every event on logd and on Apache Kafka, and fails if a cell is worse on logd. docs/client-behavior.md has the method."""
+
+import argparse
+import pathlib
+import sys
+import time
+from collections.abc import Sequence
+
+from events import table
+from events.admin import Admin
+from events.catalog import EVENTS, Event
+from events.libraries import KAFKA, LIBRARIES, OLD_KAFKA, Library
+from events.results import Results
+from events.systems import LOGD, running
+from harness import driver
+
+CLIENT_TIMEOUT = 30
+SYSTEMS = [LOGD, KAFKA, OLD_KAFKA]
+
+
+def parse() -> argparse.Namespace:
+    parser = driver.parser(__doc__)
+    parser.add_argument("--results", type=pathlib.Path, help="where runs are saved; Kafka's earlier runs in it are used again")
+    parser.add_argument("--systems", nargs="*", choices=SYSTEMS, default=SYSTEMS, help="run only these; with none, only compare the saved runs")
+    parser.add_argument("--events", nargs="+", choices=EVENTS, default=list(EVENTS))
+    parser.add_argument("--clients", nargs="+", choices=LIBRARIES, default=list(LIBRARIES))
+    parser.add_argument("--page", type=pathlib.Path, help="write the tables to this Markdown file, replacing its earlier ones")
+    return driver.parse(parser)
+
+
+def run_system(options: argparse.Namespace, results: Results, system: str, events: Sequence[Event], libraries: Sequence[Library]) -> None:
+    def due_on_kafka(event: Event) -> list[Library]:
+        cells = results.compare(event, [library for library in libraries if library.oracle == system])
+        return list(dict.fromkeys(cell.library for cell in cells if cell.needs_kafka_run()))
+
+    def run(event: Event, clients: Sequence[Library]) -> None:
+        started = time.monotonic()
+        logs = options.scratch / f"{system}-{event.name}-{len(results.files(system, event)) + 1}"
+        cells = event.run(admin, clients, logs, CLIENT_TIMEOUT)
+        results.add(system, event, cells)
+        print(f"{system}, {event.name}: {len(cells)} cells, {sum(bool(cell.failures) for cell in cells.values())} with failures, "
+              f"longest pause {max(cell.pause for cell in cells.values()):.1f} s ({time.monotonic() - started:.0f} s; {logs})", flush=True)
+
+    if system != LOGD and not any(map(due_on_kafka, events)):
+        return
+    with running(system, options.logd, options.scratch) as cluster:
+        admin = Admin(cluster)
+        for event in events:
+            if system == LOGD:
+                run(event, libraries)
+            while clients := due_on_kafka(event):
+                run(event, clients)
+
+
+def main() -> None:
+    options = parse()
+    results = Results(options.results or options.scratch / "results")
+    events, libraries = [EVENTS[name] for name in options.events], [LIBRARIES[name] for name in options.clients]
+    for system in options.systems:
+        run_system(options, results, system, events, libraries)
+    cells = [cell for event in events for cell in results.compare(event, libraries)]
+    if incomplete := [cell.name for cell in cells if not cell.logd or cell.needs_kafka_run()]:
+        print(*(table.explain(cell) for cell in cells if cell.logd and cell.kafka and cell.worse()), sep="\n")
+        sys.exit(f"no verdict: {len(incomplete)} cells need more runs, such as {incomplete[0]}")
+    if options.page:
+        table.write(options.page, cells)
+    worse = [table.explain(cell) for cell in cells if cell.worse()]
+    print(*worse, table.summary(cells), sep="\n")
+    sys.exit(1 if worse else 0)
+
+
+if __name__ == "__main__":
+    main()
