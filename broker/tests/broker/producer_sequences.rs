@@ -1,18 +1,20 @@
 //! Which unknown producers may continue above sequence 0, across restarts and feature levels.
 
-use crate::common::Broker;
 use crate::common::requests::*;
-use logd_proto::messages::InitProducerIdRequest;
+use crate::common::{Broker, until_seen};
+use logd_proto::messages::{ApiVersionsRequest, InitProducerIdRequest};
 use logd_proto::record_batch::BatchBuilder;
 use logd_proto::{ErrorCode, message};
 use std::time::Duration;
+use tokio::net::TcpStream;
 
 const TOPIC: &str = "orders";
 
 /// The number of retries, and the final error code.
 type Outcome = (usize, i16);
 const APPENDED: Outcome = (0, 0);
-const RESUMED: Outcome = (1, 0);
+/// As in Kafka. The metric tells it from [`APPENDED`].
+const RESUMED: Outcome = (0, 0);
 const GAP: Outcome = (5, 45);
 
 async fn new_producer(broker: &Broker) -> i64 {
@@ -27,14 +29,25 @@ async fn new_producer(broker: &Broker) -> i64 {
 }
 
 async fn send(broker: &Broker, producer_id: i64, sequence: i32) -> Outcome {
+    send_on(
+        broker.connect().await,
+        PRODUCE_VERSION,
+        producer_id,
+        sequence,
+    )
+    .await
+}
+
+async fn send_on(mut socket: TcpStream, version: i16, producer_id: i64, sequence: i32) -> Outcome {
     let mut batch = BatchBuilder::new().producer(producer_id, 0, sequence);
     batch
         .push(now_ms(), None, Some(b"value"), &[])
         .expect("it fits");
     let request = produce(TOPIC, -1, 30_000, vec![batch.build().expect("it builds")]);
-    let (mut socket, mut retries) = (broker.connect().await, 0);
+    let mut retries = 0;
     loop {
-        let code = produced(&mut socket, &request).await[0].error_code;
+        let response = ask(&mut socket, &request, version).await;
+        let code = response.responses[0].partition_responses[0].error_code;
         if code != ErrorCode::NotEnoughReplicas.code() || retries == 20 {
             return (retries, code);
         }
@@ -65,6 +78,73 @@ async fn the_batch_after_an_oversized_one_needs_no_retries() {
     let code = produced(&mut socket, &request).await[0].error_code;
     assert_eq!(code, ErrorCode::MessageTooLarge.code());
     assert_eq!(send(&broker, producer_id, 2).await, (0, GAP.1));
+
+    let new = new_producer(&broker).await;
+    let mut batch = BatchBuilder::new().producer(new, 0, 0);
+    batch.push(now_ms(), None, Some(&[0; 4_000]), &[]).unwrap();
+    let request = produce(TOPIC, -1, 30_000, vec![batch.build().unwrap()]);
+    assert_eq!(produced(&mut socket, &request).await[0].error_code, code);
+    assert_eq!(send(&broker, new, 1).await, (1, 0), "after a first batch");
+}
+
+#[tokio::test]
+async fn a_batch_for_a_topic_that_does_not_exist_yet_is_not_overtaken() {
+    let broker = Broker::start();
+    let (foreign, mut socket) = (7, broker.connect().await);
+    let unknown = ErrorCode::UnknownTopicOrPartition.code();
+    assert_eq!(send(&broker, foreign, 4).await, (0, unknown));
+    create(&mut socket, TOPIC, 1, &[]).await;
+    let mut batch = BatchBuilder::new().producer(foreign, 0, 5);
+    batch.push(now_ms(), None, Some(b"value"), &[]).unwrap();
+    let request = produce(TOPIC, -1, 30_000, vec![batch.build().unwrap()]);
+    let code = produced(&mut socket, &request).await[0].error_code;
+    assert_eq!(code, ErrorCode::NotEnoughReplicas.code());
+    assert_eq!(send(&broker, foreign, 4).await, RESUMED);
+    assert_eq!(send(&broker, foreign, 5).await, APPENDED);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafkajs_and_aiokafka_are_recognized_after_a_leader_change() {
+    let mut members = Broker::cluster(3).start().await;
+    members[0].create(TOPIC, &[&[1, 2, 3]]).await;
+    until_seen(
+        "the first leads, and all keep up",
+        || members[1].describe(TOPIC),
+        |all| all[0].leader == 1 && all[0].is_whole(),
+    )
+    .await;
+    let tracked = new_producer(&members[0]).await;
+    assert_eq!(send(&members[0], 1, 0).await, APPENDED);
+    members[0].terminate();
+    let described = until_seen(
+        "another leads",
+        || members[1].describe(TOPIC),
+        |all| all[0].leader > 1,
+    )
+    .await;
+    let leader = &members[described[0].leader as usize - 1];
+    wait_until("it serves", async || send(leader, 1, 1).await.1 == 0).await;
+    for (handshake, producer_id, outcome) in [
+        (None, 2, RESUMED),
+        (Some(2), 3, RESUMED),
+        (Some(3), 4, (1, 0)),
+        (Some(0), tracked, (1, 0)),
+    ] {
+        let mut socket = leader.connect().await;
+        if let Some(version) = handshake {
+            let mut request = ApiVersionsRequest::default();
+            if version >= 3 {
+                request.client_software_name = "librdkafka".into();
+                request.client_software_version = "1.7.0".into();
+            }
+            assert_eq!(ask(&mut socket, &request, version).await.error_code, 0);
+        }
+        assert_eq!(
+            send_on(socket, 7, producer_id, 5).await,
+            outcome,
+            "{handshake:?}"
+        );
+    }
 }
 
 #[tokio::test]

@@ -88,6 +88,8 @@ pub struct Context {
     pub version: i16,
     /// The size of the whole request.
     pub request_bytes: usize,
+    /// The version of the connection's last ApiVersions request.
+    pub handshake_version: Option<i16>,
 }
 
 /// The outcome of a request.

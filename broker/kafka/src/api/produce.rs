@@ -2,6 +2,7 @@
 //! is looked at; the answers are awaited beside it.
 
 mod check;
+mod client;
 mod commits;
 mod error;
 
@@ -112,7 +113,10 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
                     ));
                     cache.clear_on_wait(queueing).await
                 }
-                Err(code) => Err(code.into()),
+                Err(code) => {
+                    note_unknown_topic(&services, &topic, &partition, code);
+                    Err(code.into())
+                }
             };
             responses.push(match queued {
                 Ok(batch) => {
@@ -232,10 +236,8 @@ async fn queue(
 ) -> Result<PendingBatch, ProduceError> {
     let (index, for_all) = (part.index, acks == ACKS_ALL);
     let partition = services.partition_of(&topic.id, topic.partitions.len(), index);
-    let partition = partition.inspect_err(|&code| {
-        if code == ErrorCode::NotLeaderOrFollower
-            && let Some(Ok(header)) = part.records.as_deref().map(BatchHeader::parse)
-        {
+    let partition = partition.inspect_err(|_| {
+        if let Some(Ok(header)) = part.records.as_deref().map(BatchHeader::parse) {
             services
                 .partitions
                 .note_early_batch(topic.id, index, &header);
@@ -256,19 +258,22 @@ async fn queue(
     let header = BatchHeader::parse(&records).ok();
     let checked = check(services, &partition, records, version, deadline, cache).await;
     validation.took += begun.elapsed();
-    let (batch, append_time) = checked.inspect_err(|error| {
-        if let Some(header) = header.filter(|_| !error.is_retriable()) {
-            partition.writer().on_invalid(&header);
-        }
-    })?;
+    let note_failure = |error: &ProduceError| match (header, error.is_retriable()) {
+        (Some(header), true) => services
+            .partitions
+            .note_early_batch(topic.id, index, &header),
+        (Some(header), false) => partition.writer().on_invalid(&header),
+        (None, _) => {}
+    };
+    let (batch, append_time) = checked.inspect_err(note_failure)?;
     let (records, bytes) = (batch.header.record_count as u64, batch.bytes.len() as u64);
-    if let Err(why) = view.admits_batch(batch.bytes.len()) {
-        let why = why.to_string();
-        return Err(ProduceError::new(ErrorCode::MessageTooLarge, &why));
-    }
+    view.admits_batch(batch.bytes.len())
+        .map_err(|why| ProduceError::new(ErrorCode::MessageTooLarge, &why.to_string()))
+        .inspect_err(note_failure)?;
     let client = ProducerConnection {
         connection: context.peer,
         waits_for_all: for_all,
+        retry_behavior: client::retry_behavior(version, context.handshake_version),
     };
     let transaction = of_transaction(services, transactional_id, &batch.header)?;
     let transaction = transaction.map(|of| in_transaction(services, &partition, of, version));
@@ -294,6 +299,31 @@ async fn queue(
         appending,
         for_all,
     })
+}
+
+/// The topic may be about to appear on this broker. The producer's next batch must then not overtake the retry of this one.
+fn note_unknown_topic(
+    services: &Services,
+    topic: &ProduceTopic,
+    part: &ProducePartition,
+    code: ErrorCode,
+) {
+    let Some(Ok(header)) = part.records.as_deref().map(BatchHeader::parse) else {
+        return;
+    };
+    let partitions = &services.partitions;
+    match code {
+        ErrorCode::UnknownTopicId => {
+            partitions.note_early_batch(topic.topic_id, part.index, &header)
+        }
+        ErrorCode::UnknownTopicOrPartition => {
+            partitions.note_batch_of_unknown_topic(&topic.name, part.index, &header);
+            if let Some(created) = services.cluster.view().topic(&topic.name) {
+                partitions.note_early_batch(created.id, part.index, &header);
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Without the port, which changes with each connection. The names are cut, because the metadata stores the result.

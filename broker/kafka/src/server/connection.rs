@@ -166,6 +166,7 @@ struct ConnectionState<S, H> {
     connection: Connection<H>,
     id: u64,
     registration: ClientRegistration,
+    handshake_version: Option<i16>,
     /// The last value of `connection.settings.limits`.
     limits: ConnectionLimits,
     /// All connections share the watch channels. `SelectAll` touches one only when it has changed.
@@ -205,6 +206,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
                 connection.authenticator.is_encrypted(),
             ),
             id,
+            handshake_version: None,
             limits,
             changes: select_all([
                 changes_of(&connection.stopping),
@@ -409,7 +411,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             client_id,
         } = header;
         // A client asks for the versions before it logs in, so it has no identity yet.
-        if api != ApiKey::ApiVersions {
+        if api == ApiKey::ApiVersions {
+            self.handshake_version = Some(version);
+        } else {
             self.registration
                 .identify(principal, client_id.as_deref().unwrap_or_default());
         }
@@ -422,6 +426,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             api,
             version,
             request_bytes,
+            handshake_version: self.handshake_version,
         };
         let mut timer = handler.request_timer(&context);
         let request = timer.measure(|| Request::decode(api, version, body))?;

@@ -18,6 +18,7 @@ mod blocked_tasks;
 mod compaction;
 mod cursor;
 mod delete_records;
+mod early_batches;
 mod lease;
 mod manifest;
 mod pairing;
@@ -64,7 +65,8 @@ pub use lease::{LeaderLease, LeaseSnapshot, PeerLeases};
 pub use manifest::{Manifest, ObjectId, RangeSummary};
 pub use pairing::Pairing;
 pub use producer::{
-    ActiveProducer, MarkerDecision, MarkerRequest, ProducerTransaction, TransactionTracker,
+    ActiveProducer, MarkerDecision, MarkerRequest, ProducerTransaction, RetryBehavior,
+    TransactionTracker,
 };
 pub use read::{
     EpochEnd, LogReader, PendingDownload, ReadError, ReadFrom, ReadOutcome, ReadRequest,

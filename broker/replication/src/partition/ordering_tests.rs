@@ -81,6 +81,7 @@ fn produce(
     let client = ProducerConnection {
         connection: ([127, 0, 0, 1], 9).into(),
         waits_for_all: true,
+        retry_behavior: RetryBehavior::Standard,
     };
     let batch = valid(batch.build().unwrap());
     let response = tokio::spawn(async move {

@@ -1,6 +1,7 @@
 //! The partitions that this broker holds. One owner adds and removes them: the cluster's reconciler.
 
 use super::Partition;
+use super::early_batches::{EarlyBatches, TopicKey};
 use super::producer::{BatchSequence, BatchSource};
 use super::read::RemoteStorage;
 use super::write::ActivePartitions;
@@ -8,7 +9,7 @@ use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::record_batch::BatchHeader;
 use parking_lot::{Mutex, RwLock};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -16,17 +17,6 @@ use tokio::time::Instant;
 /// Looking at one partition takes two to four microseconds, most of it waiting for memory. With
 /// this pause for each, a loop over all of them takes a 500th of a core.
 const PAUSE_PER_PARTITION: Duration = Duration::from_millis(2);
-
-/// Beyond this, the oldest are forgotten.
-const EARLY_BATCHES_MAX: usize = 256;
-
-/// A batch that was refused because its replica was not open.
-#[derive(Debug)]
-struct EarlyBatch {
-    key: (Uuid, i32),
-    source: BatchSource,
-    refused_at: Instant,
-}
 
 /// The replicas of one topic at one moment, by partition number. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -69,7 +59,7 @@ impl ReplicaTable {
 
 #[derive(Debug, Default)]
 pub struct Registry {
-    early_batches: Mutex<VecDeque<EarlyBatch>>,
+    early_batches: Mutex<EarlyBatches>,
     replicas: RwLock<ReplicaTable>,
     /// Partitions that should be here and cannot be opened, and why.
     failed: RwLock<BTreeMap<(Uuid, i32), String>>,
@@ -162,25 +152,23 @@ impl Registry {
             let mut sequencer = opened.writer.sequencer();
             return sequencer.on_rejected(source, refused_at);
         }
-        if early.len() == EARLY_BATCHES_MAX {
-            early.pop_front();
+        early.push(TopicKey::Id(topic), index, source, refused_at);
+    }
+
+    /// As [`Self::note_early_batch`], for a topic that this broker does not know yet. A replica that has opened
+    /// meanwhile does not learn of the batch, so look the topic up again afterwards.
+    pub fn note_batch_of_unknown_topic(&self, name: &str, index: i32, header: &BatchHeader) {
+        if let Some(source) = BatchSequence::of(header).map(BatchSource::Idempotent) {
+            let mut early = self.early_batches.lock();
+            early.push(TopicKey::named(name), index, source, Instant::now());
         }
-        let key = (topic, index);
-        early.push_back(EarlyBatch {
-            key,
-            source,
-            refused_at,
-        });
     }
 
     pub fn insert(&self, partition: Arc<Partition>) {
         let key = (partition.topic_id(), partition.index());
         self.failed.write().remove(&key);
         let mut early = self.early_batches.lock();
-        for batch in early.iter().filter(|batch| batch.key == key) {
-            let mut sequencer = partition.writer.sequencer();
-            sequencer.on_rejected(batch.source, batch.refused_at);
-        }
+        early.hand_over(&partition);
         partition.replica.progress.subscribers.set_closed(false);
         let mut replicas = self.replicas.write();
         if let Some(remote) = self.remote.get() {
@@ -191,7 +179,6 @@ impl Registry {
         if let Some(replaced) = replaced.filter(|old| !Arc::ptr_eq(old, &partition)) {
             replaced.replica.progress.subscribers.set_closed(true);
         }
-        early.retain(|batch| batch.key != key);
         drop(early);
         partition.writer.activity.report_to(self.active.clone());
         self.changed.send_replace(());
@@ -243,20 +230,6 @@ fn pause(partitions: usize, least: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test]
-    async fn a_batch_does_not_overtake_one_that_came_before_the_replica_was_open() {
-        use crate::partition::tests::{numbered, produce};
-        let (registry, (_dir, partition)) =
-            (Registry::default(), crate::test_support::open().await);
-        registry.note_early_batch(partition.topic_id(), 0, &numbered(9, 0).header);
-        registry.insert(partition.clone());
-        assert!(produce(&partition, numbered(9, 1)).await.is_err());
-        for first in [0, 1] {
-            let appended = produce(&partition, numbered(9, first)).await;
-            assert_eq!(appended.unwrap().base_offset, i64::from(first));
-        }
-    }
 
     #[test]
     fn few_partitions_are_looked_at_as_often_as_wanted_and_many_more_seldom() {

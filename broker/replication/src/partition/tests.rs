@@ -55,6 +55,7 @@ async fn fake_in_flight(partition: &Partition, ghost: BatchSequence) -> Refusal 
     let refusal = Refusal::default();
     let request = SequenceRequest {
         sequence: ghost,
+        retry_behavior: RetryBehavior::default(),
         verification: None,
         ticket: None,
     };

@@ -66,6 +66,7 @@ fn client(waits_for_all: bool) -> ProducerConnection {
     ProducerConnection {
         connection: SocketAddr::from(([127, 0, 0, 1], 1)),
         waits_for_all,
+        retry_behavior: RetryBehavior::Standard,
     }
 }
 

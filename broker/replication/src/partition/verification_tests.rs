@@ -62,6 +62,7 @@ async fn send(
     let client = ProducerConnection {
         connection: "127.0.0.1:9".parse().unwrap(),
         waits_for_all: false,
+        retry_behavior: RetryBehavior::Standard,
     };
     let batch = valid(batch.build().unwrap());
     partition

@@ -29,10 +29,7 @@ impl World {
         &mut self,
         mut is_idle: impl FnMut(&mut Self) -> Result<bool, String>,
     ) -> Result<(), String> {
-        // A producer that expires before each batch is never idle in the minute after a leader change, which delays its retries.
-        let may_expire = self.producers.iter().any(|producer| producer.may_expire);
-        let timeout_ms = TIMEOUT_MS + if may_expire { 60_000 } else { 0 };
-        let (deadline, mut passed) = (self.now + timeout_ms, 0);
+        let (deadline, mut passed) = (self.now + TIMEOUT_MS, 0);
         while passed < STABLE_CHECKS {
             self.advance(CHECK_INTERVAL_MS)?;
             let idle = is_idle(self)?
@@ -42,7 +39,7 @@ impl World {
                 Ok(()) => passed += 1,
                 Err(why) if self.now > deadline => {
                     return Err(format!(
-                        "{NO_CONVERGENCE} after {timeout_ms} ms without faults: {why:#}"
+                        "{NO_CONVERGENCE} after {TIMEOUT_MS} ms without faults: {why:#}"
                     ));
                 }
                 Err(why) => {

@@ -220,6 +220,7 @@ async fn serve_replica(
             let client = ProducerConnection {
                 connection: ([127, 0, 0, 1], batch.header.producer_id as u16).into(),
                 waits_for_all: false,
+                retry_behavior: logd::partition::RetryBehavior::Standard,
             };
             let written = partition
                 .writer()

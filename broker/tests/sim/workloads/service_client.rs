@@ -162,6 +162,7 @@ impl ServiceClient<'_> {
         let client = partition::ProducerConnection {
             connection: ([127, 0, 0, 1], self.number as u16).into(),
             waits_for_all: false,
+            retry_behavior: partition::RetryBehavior::Standard,
         };
         self.call(("Produce", index), move |broker| async move {
             let partition = broker.partition(&verify.topic, index)?;

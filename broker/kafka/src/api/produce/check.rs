@@ -53,27 +53,15 @@ pub(super) async fn check(
     let header =
         validate(&records, &limits).map_err(|e| ProduceError::invalid_batch(&records, &e))?;
     let rules = config.record_rules(now);
-    // The producer retries after a timeout, and its later batches must not overtake that retry.
-    let on_timeout = || {
-        let (topic, index) = (partition.topic_id(), partition.index());
-        services.partitions.note_early_batch(topic, index, &header);
-    };
     let found = match look_at_once(&records, &header, &rules) {
         Some(found) => found,
-        None => {
-            in_time(
-                until,
-                on_timeout,
-                Box::pin(look_in_turn(services, &records, rules)),
-            )
-            .await?
-        }
+        None => in_time(until, Box::pin(look_in_turn(services, &records, rules))).await?,
     }?;
     let is_compressed = header.attributes.compression() != Some(Compression::None);
     let limit = config.max_decompressed_bytes();
     if is_compressed && found.bytes > limit {
         let sizes = check_record_sizes(services, &records, found.bytes, limit);
-        in_time(until, on_timeout, Box::pin(sizes)).await?;
+        in_time(until, Box::pin(sizes)).await?;
     }
     let (bytes, append_time) = if config.log_append_time() {
         (with_log_append_time(&records, now), now)
@@ -86,7 +74,6 @@ pub(super) async fn check(
         (Some(from), Some(to)) if from != to.compression => {
             in_time(
                 until,
-                on_timeout,
                 Box::pin(repacked(services, partition, bytes, found.bytes)),
             )
             .await?
@@ -207,12 +194,10 @@ async fn repacked(
 
 async fn in_time<T>(
     until: Instant,
-    on_timeout: impl FnOnce(),
     work: impl Future<Output = Result<T, ProduceError>>,
 ) -> Result<T, ProduceError> {
     let done = tokio::time::timeout_at(until.into(), work).await;
     done.unwrap_or_else(|_| {
-        on_timeout();
         let why =
             "the request timed out while its batch was checked: it is very large when decompressed";
         Err(ProduceError::new(ErrorCode::RequestTimedOut, why))

@@ -4,6 +4,8 @@
 //! of all earlier batches. On OUT_OF_ORDER_SEQUENCE_NUMBER it raises its epoch, which duplicates its unacknowledged batches
 //! on all partitions. Producers retry in order, so a retriable error brings the missing batch, if there is one.
 //!
+//! A retriable error harms some clients too, so a forgotten producer gets one only if a batch may be missing.
+//!
 //! Time alone never makes a response final. Where a client needs time, its last retriable error is delayed, which costs it
 //! no retries. Delaying the decision instead would not help: librdkafka resends nothing while a later batch is in flight.
 
@@ -28,6 +30,18 @@ const SEEN_BATCH_DELAY: Duration = Duration::from_secs(6);
 
 /// Further producers retry until there is room. Evicting a recent entry would lose the evidence of a missing batch.
 const PRODUCERS_MAX: usize = 1_024;
+
+/// What a client does after an error. Those that cannot recover get Kafka's responses where ours would differ.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum RetryBehavior {
+    /// It repeats the same batches in order, and begins a new epoch after a reported gap.
+    #[default]
+    Standard,
+    /// It never begins a new epoch, so all its batches fail after a reported gap.
+    KeepsEpoch,
+    /// It repeats a whole request with other sequences or partitions, which can lose and duplicate records.
+    Renumbers,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum GapDecision {
@@ -55,7 +69,9 @@ struct Retries {
     previous: Option<i32>,
     count: u8,
     report_at: Option<Instant>,
-    /// The sequence at which a forgotten producer may resume, and from when.
+    /// When a forgotten producer was first refused.
+    refused_at: Option<Instant>,
+    /// The sequence at which it may resume, and from when.
     resume: Option<(i32, Instant)>,
 }
 
@@ -81,6 +97,8 @@ pub(super) struct SequenceGaps {
     is_following: bool,
     /// When this replica last took over from another.
     elected_at: Option<Instant>,
+    /// When an unstored batch could last not be recorded.
+    unrecorded_at: Option<Instant>,
 }
 
 impl SequenceGaps {
@@ -92,10 +110,13 @@ impl SequenceGaps {
         term: u64,
         now: Instant,
     ) -> GapDecision {
-        if self.invalid.get(&batch.producer_id) == Some(&(batch.epoch, expected)) {
+        if self.is_invalid(batch, expected) {
             return GapDecision::Confirmed;
         }
-        let mut delay = self.leader_change_delay(now);
+        let mut delay = match self.recent_election(now) {
+            Some(_) => LEADER_CHANGE_DELAY,
+            None => Duration::ZERO,
+        };
         let Some(UnstoredBatches {
             retries, lowest, ..
         }) = self.record(batch, now)
@@ -117,30 +138,59 @@ impl SequenceGaps {
         }
     }
 
-    /// For an unknown producer that the partition may have forgotten. It resumes after a confirmed gap.
+    /// For an unknown producer that may continue above sequence 0. It resumes after a confirmed gap, which is at once unless
+    /// an earlier batch may still come.
+    ///
+    /// The delays do not count from a retry, so those of a client's partitions overlap.
     pub fn check_forgotten(
         &mut self,
         batch: &BatchSequence,
+        behavior: RetryBehavior,
         term: u64,
         now: Instant,
     ) -> GapDecision {
-        let delay = self.leader_change_delay(now);
-        let Some(unstored) = self.record(batch, now) else {
-            return GapDecision::RetryAt(now);
+        let election = self.recent_election(now);
+        let earliest = election.map_or(now, |at| now.max(at + LEADER_CHANGE_DELAY));
+        let may_have_missed = election.is_some()
+            || self.unrecorded_at.is_some_and(|at| now < at + RECENT)
+            || self.follows_invalid(batch);
+        let is_retry_unsafe = behavior == RetryBehavior::Renumbers;
+        let Some(UnstoredBatches {
+            retries, lowest, ..
+        }) = self.record(batch, now)
+        else {
+            return match is_retry_unsafe {
+                true => GapDecision::Confirmed,
+                false => GapDecision::RetryAt(now),
+            };
         };
-        let is_retry = unstored.retries.record(batch.first, term);
-        let resume_at = match unstored.retries.resume {
+        let (is_retry, is_lowest) = (retries.record(batch.first, term), batch.first == *lowest);
+        if is_retry_unsafe || (is_lowest && !may_have_missed) {
+            retries.resume = Some((batch.first, now));
+        }
+        let refused_at = *retries.refused_at.get_or_insert(now);
+        let resume_at = match retries.resume {
             Some((first, at)) if first == batch.first && at <= now => {
                 return GapDecision::Confirmed;
             }
             Some((first, at)) if first == batch.first => at,
-            _ if batch.first == unstored.lowest => now + delay,
+            _ if is_lowest => earliest,
             // The producer seems to have abandoned the lowest batch.
-            _ if is_retry => now + delay + SEEN_BATCH_DELAY,
+            _ if is_retry => earliest.max(refused_at + SEEN_BATCH_DELAY),
             _ => return GapDecision::RetryAt(now),
         };
-        unstored.retries.resume = Some((batch.first, resume_at));
+        retries.resume = Some((batch.first, resume_at));
         GapDecision::RetryAt(resume_at)
+    }
+
+    /// Whether the producer's batch that begins at `first` was refused for good.
+    pub fn is_invalid(&self, later: &BatchSequence, first: i32) -> bool {
+        self.invalid.get(&later.producer_id) == Some(&(later.epoch, first))
+    }
+
+    /// A batch that may be this partition's has failed, and its producer is not known.
+    pub fn on_unrecorded(&mut self, at: Instant) {
+        self.unrecorded_at = self.unrecorded_at.max(Some(at));
     }
 
     /// The batch waits, and its request may end meanwhile.
@@ -158,6 +208,15 @@ impl SequenceGaps {
         if known.0 != batch.epoch || precedes(batch.first, known.1) {
             *known = new;
         }
+        // If the client has split the batch, more parts may come.
+        if let Some(unstored) = self.by_id.get_mut(&batch.producer_id) {
+            unstored.retries.resume = None;
+        }
+    }
+
+    fn follows_invalid(&self, batch: &BatchSequence) -> bool {
+        let invalid = self.invalid.get(&batch.producer_id);
+        invalid.is_some_and(|(epoch, first)| *epoch == batch.epoch && precedes(*first, batch.first))
     }
 
     /// A client may split an invalid batch, and send its first part under the same sequence.
@@ -169,9 +228,12 @@ impl SequenceGaps {
 
     /// The batch failed for a reason other than its sequence, so the producer's retries prove no gap.
     pub fn on_failed(&mut self, batch: &BatchSequence, now: Instant) {
-        self.forget_invalid(batch.producer_id);
+        if !self.follows_invalid(batch) {
+            self.forget_invalid(batch.producer_id);
+        }
         if let Some(UnstoredBatches { retries, .. }) = self.record(batch, now) {
-            (retries.previous, retries.count, retries.report_at) = (None, 0, None);
+            (retries.previous, retries.count) = (None, 0);
+            (retries.report_at, retries.refused_at) = (None, None);
         }
     }
 
@@ -194,6 +256,9 @@ impl SequenceGaps {
         } else {
             self.by_id.remove(&batch.producer_id);
         }
+        if resumes {
+            self.forget_invalid(batch.producer_id);
+        }
         resumes
     }
 
@@ -206,11 +271,11 @@ impl SequenceGaps {
         }
     }
 
-    fn leader_change_delay(&self, now: Instant) -> Duration {
+    fn recent_election(&self, now: Instant) -> Option<Instant> {
         // A batch can be checked before the new role is reported.
-        match self.is_following || self.elected_at.is_some_and(|at| now < at + RECENT) {
-            true => LEADER_CHANGE_DELAY,
-            false => Duration::ZERO,
+        match self.is_following {
+            true => Some(now),
+            false => self.elected_at.filter(|at| now < *at + RECENT),
         }
     }
 
@@ -220,6 +285,7 @@ impl SequenceGaps {
         if self.by_id.len() >= PRODUCERS_MAX && !self.by_id.contains_key(&batch.producer_id) {
             self.by_id.retain(|_, unstored| is_recent(unstored));
             if self.by_id.len() >= PRODUCERS_MAX {
+                self.on_unrecorded(now);
                 return None;
             }
         }
@@ -236,7 +302,8 @@ impl SequenceGaps {
             *unstored = new();
         } else if !is_recent(unstored) {
             // The count stays, so that a producer that seldom writes learns of its gap too.
-            (unstored.lowest, unstored.highest, unstored.retries.resume) = (first, first, None);
+            (unstored.lowest, unstored.highest) = (first, first);
+            (unstored.retries.refused_at, unstored.retries.resume) = (None, None);
         }
         if precedes(first, unstored.lowest) {
             unstored.lowest = first;

@@ -24,6 +24,7 @@ mod transactions;
 
 pub use codec::ProducerFormat;
 pub use forgotten::ForgottenProducers;
+pub use gaps::RetryBehavior;
 pub use marker::{MarkerDecision, MarkerRequest};
 pub(super) use non_idempotent::BatchOrigin;
 pub(super) use sequencer::{

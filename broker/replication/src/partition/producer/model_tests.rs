@@ -116,6 +116,7 @@ impl Leader {
     fn check(&mut self, batch: Batch, sequence: BatchSequence) -> Response {
         let request = SequenceRequest {
             sequence,
+            retry_behavior: RetryBehavior::Standard,
             verification: None,
             ticket: None,
         };

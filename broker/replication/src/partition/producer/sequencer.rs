@@ -1,13 +1,14 @@
 //! Decides whether a batch or a transaction marker may be proposed now.
 //!
-//! - A success means that the batch and its predecessors are stored, unless the partition may have forgotten the producer.
+//! - A success means that the batch and its predecessors are stored, unless the partition may have forgotten the producer,
+//!   or has refused its first batch for good.
 //! - A producer's batches are checked in the order of their arrival. One that overtook a deferred batch would look like a
 //!   gap, and clients treat a gap that they did not cause as fatal.
 //! - A transaction's first batch needs the coordinator's verification, which holds for that transaction and term only.
 //! - A marker follows its producer's in-flight batches, and that producer's next batch waits for the marker's outcome.
 
 use super::entry::BatchMetadata;
-use super::gaps::{GapDecision, SequenceGaps};
+use super::gaps::{GapDecision, RetryBehavior, SequenceGaps};
 use super::in_flight::InFlightBatches;
 use super::marker::{MarkerDecision, MarkerRequest};
 use super::non_idempotent::{BatchOrigin, NonIdempotentOrder};
@@ -77,6 +78,7 @@ pub struct WaitTicket {
 #[derive(Debug, Clone, Copy)]
 pub struct SequenceRequest {
     pub sequence: BatchSequence,
+    pub retry_behavior: RetryBehavior,
     /// `None` for the broker's own batches, which need no verification.
     pub verification: Option<VerificationState>,
     /// `None` until the batch is deferred.
@@ -142,17 +144,16 @@ impl ProducerSequencer {
         for lost in self.in_flight.take_lost() {
             self.gaps.on_failed(&lost, now);
         }
-        // With a new epoch in each transaction, no producer continues one that the partition has forgotten.
-        let bumps_epoch = request.verification.is_some_and(|v| v.bumps_epoch);
         match found {
             SequenceMatch::Next => {
                 self.gaps.on_expected(producer_id);
                 self.check_admission(request, term, committed, now)
             }
-            SequenceMatch::UnknownProducer
-                if !bumps_epoch && committed.may_have_forgotten(producer_id) =>
-            {
-                match self.gaps.check_forgotten(batch, term, now) {
+            SequenceMatch::UnknownProducer if self.may_resume(request, committed) => {
+                match self
+                    .gaps
+                    .check_forgotten(batch, request.retry_behavior, term, now)
+                {
                     GapDecision::RetryAt(at) => retry_in_order(batch, 0, at, now),
                     GapDecision::Confirmed => self.check_admission(request, term, committed, now),
                 }
@@ -175,6 +176,17 @@ impl ProducerSequencer {
                 })
             }
         }
+    }
+
+    /// Whether an unknown producer may begin above sequence 0.
+    fn may_resume(&self, request: &SequenceRequest, committed: CommittedState<'_>) -> bool {
+        let batch = &request.sequence;
+        // With a new epoch in each transaction, no producer continues one that the partition has forgotten.
+        let bumps_epoch = request.verification.is_some_and(|v| v.bumps_epoch);
+        !bumps_epoch
+            && (committed.may_have_forgotten(batch.producer_id)
+                || self.gaps.is_invalid(batch, 0)
+                || request.retry_behavior == RetryBehavior::KeepsEpoch)
     }
 
     fn reject_gap(
@@ -296,6 +308,11 @@ impl ProducerSequencer {
             BatchSource::NonIdempotent(batch) => self.non_idempotent.on_rejected(&batch, now),
             BatchSource::Internal => {}
         }
+    }
+
+    /// As [`Self::on_rejected`], for a batch that nothing more is known of.
+    pub fn on_unrecorded(&mut self, at: Instant) {
+        self.gaps.on_unrecorded(at);
     }
 
     /// A batch failed its validation with an error that is not retriable.

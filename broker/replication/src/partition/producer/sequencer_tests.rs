@@ -12,6 +12,7 @@ const TRACKED: i64 = 10_000;
 struct TestLeader {
     sequencer: ProducerSequencer,
     producers: ProducerStates,
+    retry_behavior: RetryBehavior,
     term: u64,
     now: Instant,
     proposed: VecDeque<(BatchSequence, Refusal)>,
@@ -24,6 +25,7 @@ impl TestLeader {
         Self {
             sequencer: ProducerSequencer::default(),
             producers: ProducerStates::default(),
+            retry_behavior: RetryBehavior::Standard,
             term: 1,
             now: Instant::now(),
             proposed: VecDeque::new(),
@@ -35,6 +37,7 @@ impl TestLeader {
     fn send(&mut self, producer_id: i64, first: i32) -> SequenceCheck {
         self.check(SequenceRequest {
             sequence: BatchSequence::new(producer_id, 0, first, 1),
+            retry_behavior: self.retry_behavior,
             verification: None,
             ticket: None,
         })
@@ -188,10 +191,78 @@ fn a_new_producers_batches_wait_for_a_first_one_that_this_leader_never_saw() {
     }
 }
 
+#[test]
+fn forgotten_producers_continue_at_once_under_a_steady_leader() {
+    let mut leader = TestLeader::new();
+    leader.take_over();
+    leader.now += Duration::from_secs(60);
+    for producer_id in 0..1_500 {
+        assert_eq!(leader.responses(producer_id, &[5, 6]), "ok ok");
+    }
+}
+
+#[test]
+fn a_forgotten_producers_batch_does_not_overtake_one_that_failed_here() {
+    let mut leader = TestLeader::new();
+    leader.reject(BatchSequence::new(9, 0, 4, 1));
+    assert_eq!(leader.responses(9, &[5, 6, 4, 5, 6]), "0 0 ok ok ok");
+}
+
+#[test]
+fn a_failed_batch_that_found_no_room_in_the_table_is_not_overtaken() {
+    let mut leader = TestLeader::new();
+    (0..1_024).for_each(|id| leader.reject(BatchSequence::new(id, 0, 4, 1)));
+    leader.now += Duration::from_secs(59);
+    leader.reject(BatchSequence::new(2_000, 0, 4, 1));
+    leader.now += Duration::from_secs(2);
+    assert_eq!(leader.responses(2_000, &[5, 4, 4, 5]), "0 0 ok ok");
+}
+
+#[test]
+fn a_client_whose_retries_are_unsafe_is_not_refused_for_being_forgotten() {
+    let mut leader = TestLeader::new();
+    leader.retry_behavior = RetryBehavior::Renumbers;
+    leader.take_over();
+    leader.reject(BatchSequence::new(8, 0, 4, 1));
+    for producer_id in [8, 9] {
+        assert_eq!(leader.responses(producer_id, &[5, 6, 8]), "ok ok 0");
+    }
+    assert_eq!(leader.responses(TRACKED, &[5]), "0");
+}
+
+/// Its first batch was refused for good where this leader cannot know it: by an ACL, or by another broker.
+#[test]
+fn a_client_that_keeps_its_epoch_may_begin_at_any_sequence() {
+    let mut leader = TestLeader::new();
+    leader.retry_behavior = RetryBehavior::KeepsEpoch;
+    assert_eq!(leader.responses(TRACKED, &[1]), "ok");
+    leader.take_over();
+    assert_eq!(leader.responses(TRACKED + 1, &[1, 1]), "3 ok");
+}
+
+/// Java splits a batch that is too large, and its parts must come first.
+#[test]
+fn an_unknown_producer_continues_after_an_invalid_batch_with_one_retry() {
+    for (producer_id, first) in [(TRACKED, 0), (9, 4)] {
+        let invalid = BatchSequence::new(producer_id, 0, first, 2);
+        let after_invalid = |batches: &[i32]| {
+            let mut leader = TestLeader::new();
+            leader.sequencer.on_invalid(&invalid);
+            leader.reject(BatchSequence::new(producer_id, 0, first + 2, 1));
+            let batches = Vec::from_iter(batches.iter().map(|n| first + n));
+            leader.responses(producer_id, &batches)
+        };
+        assert_eq!(after_invalid(&[2, 2, 3]), "0 ok ok");
+        assert_eq!(after_invalid(&[2, 0, 1, 2]), "0 ok ok ok");
+    }
+}
+
 /// Their state expired under another leader, or the topic was deleted and created again.
 #[test]
-fn unknown_producers_continue_midway_when_they_retry() {
+fn forgotten_producers_continue_after_a_leader_change_when_they_retry() {
     let mut leader = TestLeader::new();
+    leader.take_over();
+    leader.now += Duration::from_secs(3);
     let mut waiting = Vec::from_iter(0..1_500);
     for &producer_id in &waiting {
         for first in [5, 6] {
@@ -239,19 +310,20 @@ fn a_failure_a_success_and_a_new_term_restart_the_count() {
 #[test]
 fn the_gap_after_an_invalid_batch_is_reported_at_once() {
     let mut leader = TestLeader::new();
-    for first in [0, 2] {
+    assert_eq!(leader.responses(TRACKED, &[0]), "ok");
+    for first in [1, 3] {
         leader
             .sequencer
             .on_invalid(&BatchSequence::new(TRACKED, 0, first, 2));
     }
-    assert_eq!(leader.responses(TRACKED, &[4, 0, 4]), "gap ok 0");
+    assert_eq!(leader.responses(TRACKED, &[5, 1, 5]), "gap ok 0");
     leader
         .sequencer
-        .on_invalid(&BatchSequence::new(TRACKED, 0, 2, 2));
+        .on_invalid(&BatchSequence::new(TRACKED, 0, 3, 2));
     assert_eq!(
-        leader.responses(TRACKED, &[4]),
+        leader.responses(TRACKED, &[5]),
         "0",
-        "batch 1 may still come"
+        "batch 2 may still come"
     );
 }
 
@@ -261,12 +333,34 @@ fn the_last_retriable_error_is_delayed_for_a_minute_after_a_leader_change() {
     let mut leader = TestLeader::new();
     leader.take_over();
     for (n, delay) in [(0, 3), (1, 3), (2, 0)] {
-        assert_eq!(leader.responses(n, &[5, 5]), format!("{delay} ok"));
         assert_eq!(
             leader.responses(TRACKED + n, &[5; 6]),
             format!("0 0 0 0 {delay} gap")
         );
         leader.now += Duration::from_secs(30);
+    }
+}
+
+/// One client's partitions are refused one after the other, so delays that count from each batch would add up.
+#[test]
+fn the_wait_of_forgotten_producers_counts_from_the_election() {
+    let mut leader = TestLeader::new();
+    leader.take_over();
+    leader.now += Duration::from_secs(1);
+    for (n, responses) in [(0, "2 ok"), (1, "0 ok"), (2, "0 ok")] {
+        assert_eq!(leader.responses(n, &[5, 5]), responses);
+    }
+}
+
+#[test]
+fn the_waits_for_abandoned_batches_overlap() {
+    let mut leader = TestLeader::new();
+    for n in 0..3 {
+        leader.reject(BatchSequence::new(n, 0, 4, 1));
+        assert_eq!(leader.responses(n, &[5]), "0");
+    }
+    for (n, responses) in [(0, "6 ok"), (1, "0 ok"), (2, "0 ok")] {
+        assert_eq!(leader.responses(n, &[5, 5]), responses);
     }
 }
 
@@ -289,7 +383,7 @@ fn a_forgotten_producer_gets_time_to_resend_a_batch_that_failed_here() {
             assert_eq!(leader.responses(9, &[next, next]), "0 6");
         }
         leader.take_over();
-        assert_eq!(leader.responses(9, &[next; 3]), "0 9 ok");
+        assert_eq!(leader.responses(9, &[next; 3]), "0 6 ok");
     }
 }
 
@@ -298,6 +392,7 @@ fn a_producer_with_an_epoch_for_each_transaction_never_resumes() {
     let mut leader = TestLeader::new();
     let request = SequenceRequest {
         sequence: BatchSequence::new(9, 0, 5, 1),
+        retry_behavior: RetryBehavior::Standard,
         verification: Some(VerificationState {
             bumps_epoch: true,
             verified: None,

@@ -23,8 +23,8 @@ pub(super) use state::WriteState;
 use super::append_error::AppendError;
 use super::lease::LeaderLease;
 use super::producer::{
-    BatchSequence, BatchSource, CommittedState, ProducerSequencer, SequenceCheck, SequenceRequest,
-    VerificationState, VerifiedTransaction, WaitTicket,
+    BatchSequence, BatchSource, CommittedState, ProducerSequencer, RetryBehavior, SequenceCheck,
+    SequenceRequest, VerificationState, VerifiedTransaction, WaitTicket,
 };
 use super::read::find_original;
 use super::replica::LocalReplica;
@@ -71,6 +71,7 @@ struct AppendRequest {
     batch: ValidBatch,
     source: BatchSource,
     acks_all: bool,
+    retry_behavior: RetryBehavior,
     verifier: Option<PartitionVerifier>,
     /// These two are set while the batch is deferred.
     ticket: Option<WaitTicket>,
@@ -148,6 +149,7 @@ impl LogWriter {
             source: batch.source(producer.map(|p| p.connection)),
             batch,
             acks_all: producer.is_some_and(|p| p.waits_for_all),
+            retry_behavior: producer.map(|p| p.retry_behavior).unwrap_or_default(),
             verifier,
             ticket: None,
             verified: None,
@@ -339,6 +341,7 @@ impl LogWriter {
         };
         let request = SequenceRequest {
             sequence,
+            retry_behavior: request.retry_behavior,
             ticket: request.ticket,
             verification: request.verifier.as_ref().map(|verifier| VerificationState {
                 bumps_epoch: verifier.bumps_epoch,

@@ -1,7 +1,7 @@
 //! The inputs and the result of an append.
 
 use crate::partition::append_error::VerificationError;
-use crate::partition::producer::{BatchOrigin, BatchSequence, BatchSource};
+use crate::partition::producer::{BatchOrigin, BatchSequence, BatchSource, RetryBehavior};
 use crate::raft::Proposal;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -42,6 +42,7 @@ pub struct ProducerConnection {
     pub connection: SocketAddr,
     /// `acks=all`: `min.insync.replicas` applies.
     pub waits_for_all: bool,
+    pub retry_behavior: RetryBehavior,
 }
 
 /// Asks the transaction coordinator whether the partition belongs to the producer's open transaction.
