@@ -98,12 +98,7 @@ async fn a_consumer_reads_from_the_follower_in_its_rack_and_from_the_leader_when
 }
 
 /// A fetch of one partition as a consumer in `rack` sends it.
-async fn fetch_at(
-    at: &Broker,
-    rack: &str,
-    offset: i64,
-    epoch: i32,
-) -> fetch_response::PartitionData {
+fn fetch_request(rack: &str, offset: i64, epoch: i32) -> FetchRequest {
     let partition = message!(fetch_request::FetchPartition {
         partition: 0,
         fetch_offset: offset,
@@ -114,16 +109,24 @@ async fn fetch_at(
         topic: TOPIC.into(),
         partitions: vec![partition]
     });
-    let request = message!(FetchRequest {
+    message!(FetchRequest {
         replica_id: -1,
         max_wait_ms: 0,
         min_bytes: 1,
         max_bytes: 1 << 20,
         rack_id: rack.into(),
         topics: vec![topic]
-    });
+    })
+}
+
+async fn fetch_at(
+    at: &Broker,
+    rack: &str,
+    offset: i64,
+    epoch: i32,
+) -> fetch_response::PartitionData {
     let mut socket = TcpStream::connect(at.kafka).await.expect("it accepts");
-    let mut answer = ask(&mut socket, &request, 12).await;
+    let mut answer = ask(&mut socket, &fetch_request(rack, offset, epoch), 12).await;
     answer.responses.remove(0).partitions.remove(0)
 }
 
@@ -164,9 +167,26 @@ async fn a_follower_serves_what_is_committed_and_judges_offsets_and_epochs_as_a_
     let earlier = fetch_at(follower, rack, 0, 0).await;
     assert_eq!(earlier.error_code, ErrorCode::FencedLeaderEpoch.code());
     assert_eq!(earlier.current_leader.leader_id, 1);
-    // Whoever names no rack was not sent here: it is told where the leader is.
-    let lost = fetch_at(follower, "", 0, -1).await;
-    assert_eq!(lost.error_code, ErrorCode::NotLeaderOrFollower.code());
+    // A consumer without a rack was not sent here. It gets the records that there are, and otherwise the leader.
+    let not_leader = ErrorCode::NotLeaderOrFollower.code();
+    assert!(bytes(&fetch_at(follower, "", 2, -1).await) > 0);
+    for offset in [-1, 3, 4] {
+        let lost = fetch_at(follower, "", offset, -1).await;
+        let hint = lost.current_leader.leader_id;
+        assert_eq!((lost.error_code, hint), (not_leader, 1), "{offset}");
+    }
+    let mut socket = follower.connect().await;
+    let old = ask(&mut socket, &fetch_request("", 0, -1), 10).await;
+    assert_eq!(old.responses[0].partitions[0].error_code, not_leader);
+    // Only the response that opens a session may be empty.
+    let mut request = fetch_request("", 3, -1);
+    request.session_epoch = 0;
+    let opened = ask(&mut socket, &request, 12).await;
+    assert_eq!(opened.responses[0].partitions[0].error_code, 0);
+    (request.session_id, request.session_epoch, request.topics) =
+        (opened.session_id, 1, Vec::new());
+    let next = ask(&mut socket, &request, 12).await;
+    assert_eq!(next.responses[0].partitions[0].error_code, not_leader);
     // The leader sends whoever stands beside a follower there, without records, and serves the others.
     let sent = fetch_at(leader, rack, 0, -1).await;
     assert_eq!(

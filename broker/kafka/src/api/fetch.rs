@@ -27,7 +27,7 @@ use logd_replication::partition::{
     ServedBy,
 };
 use session::{Found, Naming, Topic, by_topic};
-use sessions::{Asked, NO_SESSION};
+use sessions::{Asked, FIRST_EPOCH, NO_SESSION};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +64,8 @@ struct Reader<'a> {
     is_follower: bool,
     /// The consumer's rack, if other replicas than the leader may serve it.
     rack: Option<&'a str>,
+    from: ReadFrom,
+    opens_session: bool,
     /// The most bytes in the answer. Only its first batch may be larger.
     max_bytes: usize,
     committed_only: bool,
@@ -72,19 +74,23 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn of(services: &'a Services, context: &'a Context, request: &'a FetchRequest) -> Self {
-        // A client that names no rack was never sent to a follower: if it asks one, its metadata is
-        // old.
         let settings = services.settings.snapshot();
         let kafka = &settings.config.kafka;
-        let near = kafka.replica_selector == ReplicaSelector::Rack
-            && context.version >= RACK_SINCE
-            && request.replica_id < 0;
+        let reads_followers = context.version >= RACK_SINCE && request.replica_id < 0;
+        let near = reads_followers && kafka.replica_selector == ReplicaSelector::Rack;
         let rack = Some(request.rack_id.as_str()).filter(|rack| near && !rack.is_empty());
         Self {
             services,
             context,
             is_follower: request.replica_id >= 0,
             rack,
+            from: match (rack, reads_followers) {
+                (Some(_), _) => ReadFrom::AnyReplica,
+                // It was never sent to a follower: if it asks one, its metadata is old.
+                (None, true) => ReadFrom::FormerLeader,
+                (None, false) => ReadFrom::Leader,
+            },
+            opens_session: request.session_epoch == FIRST_EPOCH,
             max_bytes: count(request.max_bytes)
                 .min(kafka.fetch_max_bytes)
                 .min(services.fetch_bytes_max(context)),
@@ -136,6 +142,8 @@ struct Pass {
     /// Counted in the metrics if this pass becomes the answer.
     served: Vec<Served>,
     downloads: Vec<PendingDownload>,
+    /// Positions in `found` where a follower has no records for a consumer that takes it for the leader.
+    misdirected: Vec<usize>,
 }
 
 /// Records for one partition.
@@ -206,7 +214,15 @@ async fn in_session(
             metrics::follower_served(served.bytes);
         }
     }
-    let (session_id, found) = sessions.finish(std::time::Instant::now(), asked, pass.found)?;
+    let (session_id, mut found) = sessions.finish(std::time::Instant::now(), asked, pass.found)?;
+    if session_id == NO_SESSION {
+        // The client's next request would try to open a session again, and never be sent to the leader.
+        for at in pass.misdirected {
+            let response = &mut found[at].partition;
+            *response =
+                FetchPartitionResponse::failed(response.partition, ErrorCode::NotLeaderOrFollower);
+        }
+    }
     Ok(respond(services, context, session_id, found))
 }
 
@@ -390,9 +406,10 @@ async fn read_all(
             metrics::error_answered(response.error);
         }
         pass.urgent |= !response.error.is_none() || response.preferred_read_replica >= 0;
+        let is_misdirected = pass.misdirected.last() == Some(&pass.found.len());
         pass.found.push(Found {
             topic: want.topic.clone(),
-            is_idle: is_idle(reader, &want.partition, &response),
+            is_idle: !is_misdirected && is_idle(reader, &want.partition, &response),
             partition: response,
         });
     }
@@ -427,9 +444,7 @@ async fn read_one(
         // Only the first bytes of a response may exceed its limits, or nobody would ever get a large batch.
         at_least_one: pass.bytes == 0 && wants_records,
         current_leader_epoch: wanted.current_leader_epoch,
-        from: reader
-            .rack
-            .map_or(ReadFrom::Leader, |_| ReadFrom::AnyReplica),
+        from: reader.from,
         committed_only: reader.committed_only,
     };
     let client_id = reader.context.client_id.as_deref();
@@ -437,6 +452,20 @@ async fn read_one(
         Ok(outcome) => outcome,
         Err(error) => return read_failed(wanted.partition, &error),
     };
+    if outcome.bytes == 0
+        && outcome.by == ServedBy::Follower
+        && reader.from == ReadFrom::FormerLeader
+    {
+        // A follower learns of commits late, so the consumer must not stay here. But @platformatic/kafka regroups its
+        // partitions only after a response without errors: it repeats a failed request in a new session, without epochs.
+        if !reader.opens_session || wanted.current_leader_epoch >= 0 {
+            return FetchPartitionResponse::failed(
+                wanted.partition,
+                ErrorCode::NotLeaderOrFollower,
+            );
+        }
+        pass.misdirected.push(pass.found.len());
+    }
     // They would hold their part of the cache during the wait.
     pass.urgent |= is_remote && outcome.bytes > 0;
     pass.downloads.extend(outcome.download);

@@ -17,7 +17,7 @@ use std::time::Instant;
 /// The request is outside of sessions, or ends one.
 const NO_EPOCH: i32 = -1;
 /// The request opens a new session.
-const FIRST_EPOCH: i32 = 0;
+pub const FIRST_EPOCH: i32 = 0;
 pub const NO_SESSION: i32 = 0;
 
 type Shared = Arc<Mutex<Session>>;

@@ -47,6 +47,9 @@ pub enum ReadFrom {
     Leader,
     /// Also a follower, up to what it knows to be committed (KIP-392).
     AnyReplica,
+    /// Also a follower, for a client that takes it for the leader. Only the leader reports an offset as out of range or a read
+    /// as failed, and reads from the bucket.
+    FormerLeader,
 }
 
 /// Who has served a read.
@@ -212,7 +215,10 @@ impl LogReader {
 
     /// Checks that this replica may serve a consumer that was sent to it: it knows the client's epoch, reaches a
     /// leader, and lacks nothing that it once had. One that is cut off or catching up sends its clients back to the leader.
-    fn check_follower(&self, found: i32) -> Result<(), ReadError> {
+    ///
+    /// # Errors
+    /// Fencing and leadership errors, also on the leader.
+    pub fn check_follower(&self, found: i32) -> Result<(), ReadError> {
         let leadership = self.replica.leadership();
         fence(found, leadership.epoch)?;
         let raft = &self.replica.raft;
@@ -265,13 +271,37 @@ impl LogReader {
     /// Leadership and fencing, an offset outside the log, or a damaged or unreadable file.
     pub async fn read(&self, request: ReadRequest) -> Result<ReadOutcome, ReadError> {
         let by = match request.from {
-            ReadFrom::AnyReplica if !self.replica.raft.outlook().leads => ServedBy::Follower,
-            _ => ServedBy::Leader,
+            ReadFrom::Leader => ServedBy::Leader,
+            _ if self.replica.raft.outlook().leads => ServedBy::Leader,
+            _ => ServedBy::Follower,
         };
         match by {
             ServedBy::Follower => self.check_follower(request.current_leader_epoch)?,
             ServedBy::Leader => self.check_epoch(request.current_leader_epoch).await?,
         }
+        let refers_to_leader = by == ServedBy::Follower && request.from == ReadFrom::FormerLeader;
+        if refers_to_leader && self.is_remote(request.offset) {
+            return Err(self.not_leader());
+        }
+        match self.read_below_high_watermark(request, by).await {
+            Err(_) if refers_to_leader => Err(self.not_leader()),
+            outcome => outcome,
+        }
+    }
+
+    fn not_leader(&self) -> ReadError {
+        let leadership = self.replica.leadership();
+        ReadError::NotLeader {
+            leader: leadership.leader,
+            epoch: leadership.epoch,
+        }
+    }
+
+    async fn read_below_high_watermark(
+        &self,
+        request: ReadRequest,
+        by: ServedBy,
+    ) -> Result<ReadOutcome, ReadError> {
         let offsets = self.replica.offsets();
         if request.offset < offsets.log_start || request.offset > offsets.log_end {
             return Err(ReadError::OffsetOutOfRange {
