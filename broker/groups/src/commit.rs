@@ -77,15 +77,12 @@ impl OffsetManager {
         in_use: &InUse,
         out: &mut Outbox,
     ) {
-        if matches!(in_use, InUse::Unknown) {
-            return out.reply(ticket.accept(Err(Refusal::NonEmpty)));
-        }
-        let verdict = |(topic, _): &Place| match in_use.has(topic) {
+        let verdict = |(topic, _): &Place| match in_use.may_have(topic) {
             true => Err(Refusal::Subscribed),
             false => Ok(()),
         };
         let verdicts = places.iter().map(verdict).collect();
-        places.retain(|(topic, _)| !in_use.has(topic));
+        places.retain(|(topic, _)| !in_use.may_have(topic));
         match places.is_empty() {
             true => out.reply(ticket.accept(Ok(verdicts))),
             false => self.delete(Deletion::Offsets((ticket, verdicts)), places, out),
@@ -174,7 +171,7 @@ impl OffsetManager {
     ) -> Vec<Place> {
         self.store.expired(now, retention, |topic, offset| {
             let last_used = offset.commit_time.max(empty_since.unwrap_or(Millis::MIN));
-            let used_now = matches!(in_use, InUse::Unknown) || in_use.has(topic);
+            let used_now = in_use.may_have(topic);
             (!used_now).then_some(last_used)
         })
     }

@@ -213,11 +213,12 @@ impl Group {
             }
             Event::Delete(ticket) if membership.is_empty() => self.delete(Some(ticket)),
             Event::Delete(ticket) => cx.out.reply(ticket.accept(Err(Refusal::NonEmpty))),
-            Event::DeleteOffsets(ticket, places) => {
-                let in_use = membership.topics_in_use(catalog);
-                self.offsets
-                    .delete_unused(ticket, places, &in_use, &mut self.out);
-            }
+            Event::DeleteOffsets(ticket, places) => match membership.subscribed_topics(catalog) {
+                Some(in_use) => self
+                    .offsets
+                    .delete_unused(ticket, places, &in_use, &mut self.out),
+                None => self.out.reply(ticket.accept(Err(Refusal::NonEmpty))),
+            },
             Event::TopicsDeleted(topics) => self.offsets.on_topics_deleted(&topics, &mut self.out),
             Event::Expire => self.expire(now, catalog),
             Event::Persisted(token) => self.on_written(now, token, Ok(())),
@@ -242,7 +243,7 @@ impl Group {
         staged_by: Option<Producer>,
     ) {
         let admitted = match commit.generation >= 0 && self.is_vacant() {
-            true if staged_by.is_some() => Err(Refusal::NotFound),
+            true if staged_by.is_some() || commit.supports_member_epoch => Err(Refusal::NotFound),
             true => Err(Refusal::IllegalGeneration),
             false => self
                 .membership

@@ -100,6 +100,14 @@ impl Membership {
         }
     }
 
+    /// The topics whose offsets may not be deleted. `None` if the members are not consumers.
+    pub fn subscribed_topics(&self, catalog: &Catalog) -> Option<InUse> {
+        match self {
+            Self::Classic(group) => group.subscribed_topics(),
+            Self::Consumer(group) => Some(group.topics_in_use(catalog)),
+        }
+    }
+
     pub fn tombstones(&self) -> Vec<Record> {
         match self {
             Self::Classic(group) => {

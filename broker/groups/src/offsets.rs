@@ -215,7 +215,11 @@ pub(super) enum InUse {
 }
 
 impl InUse {
-    pub fn has(&self, topic: &Name) -> bool {
-        matches!(self, InUse::These(topics) if topics.contains(topic))
+    pub fn may_have(&self, topic: &Name) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::These(topics) => topics.contains(topic),
+            Self::Unknown => true,
+        }
     }
 }

@@ -295,10 +295,10 @@ impl ShareGroup {
         self.bump_epoch();
     }
 
-    /// One epoch covers all changes of a request.
+    /// One epoch covers all changes of a request. As in Kafka, the first is 2.
     fn bump_epoch(&mut self) {
         if self.changed.insert(RecordKey::Group) {
-            self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+            self.epoch = self.epoch.checked_add(1).unwrap_or(0).max(2);
         }
     }
 

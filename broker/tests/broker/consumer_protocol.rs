@@ -228,3 +228,45 @@ async fn the_protocol_waits_for_feature_level_7() {
     .await;
     assert_eq!(heartbeat(&mut socket, &joining(), 1).await.error_code, 0);
 }
+
+#[tokio::test]
+async fn a_member_is_described_with_the_partitions_that_it_has_not_revoked_yet() {
+    let broker = Broker::start();
+    let mut socket = broker.connect().await;
+    create(&mut socket, "t1", 4, &[]).await;
+    let mut first = joining();
+    let joined = heartbeat(&mut socket, &first, 1).await;
+    assert_eq!(assigned(&joined), 4);
+    let mut second = joining();
+    second.member_id = "n".into();
+    heartbeat(&mut socket, &second, 1).await;
+    (first.member_epoch, first.topic_partitions) = (joined.member_epoch, None);
+    until_seen(
+        "the first member is told to revoke two",
+        async || ask(&mut socket, &first, 1).await,
+        |response| assigned(response) == 2,
+    )
+    .await;
+    let group = describe(&mut socket, 1).await;
+    let member = group.members.iter().find(|m| &*m.member_id == "m").unwrap();
+    let held = &member.assignment.topic_partitions;
+    assert_eq!((held.len(), &*held[0].partitions), (1, &[0, 1, 2, 3][..]));
+}
+
+#[tokio::test]
+async fn an_empty_group_id_is_invalid() {
+    let broker = Broker::start();
+    let mut socket = broker.connect().await;
+    let invalid = ErrorCode::InvalidGroupId.code();
+    let request = message!(ConsumerGroupDescribeRequest {
+        group_ids: vec!["".into()]
+    });
+    assert_eq!(
+        ask(&mut socket, &request, 1).await.groups[0].error_code,
+        invalid
+    );
+    let request = message!(OffsetDeleteRequest {
+        group_id: "".into()
+    });
+    assert_eq!(ask(&mut socket, &request, 0).await.error_code, invalid);
+}

@@ -35,12 +35,20 @@ impl ClassicGroup {
         }
     }
 
+    /// No offset expires during a rebalance.
     pub fn topics_in_use(&self) -> InUse {
-        let consumers = self.metadata.protocol_type.as_deref() == Some("consumer");
         match self.phase {
-            Phase::Empty => InUse::Nothing,
-            Phase::Stable if consumers => self.metadata.subscriptions(),
-            Phase::Preparing { .. } | Phase::Completing | Phase::Stable => InUse::Unknown,
+            Phase::Empty | Phase::Stable => self.subscribed_topics().unwrap_or(InUse::Unknown),
+            Phase::Preparing { .. } | Phase::Completing => InUse::Unknown,
+        }
+    }
+
+    /// `None` if the members are not consumers.
+    pub fn subscribed_topics(&self) -> Option<InUse> {
+        match self.metadata.protocol_type.as_deref() {
+            _ if self.is_empty() => Some(InUse::Nothing),
+            Some("consumer") => Some(self.metadata.subscriptions()),
+            _ => None,
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::event::{
     SyncReply, Synced, Ticket, Verdict,
 };
 use bytes::Bytes;
+use logd_base::config::group::MigrationPolicy;
 use logd_proto::consumer_group_records::{ClassicMetadata, MemberMetadata, Partitions, by_topic};
 use logd_proto::consumer_protocol::{decode_subscription, encode_assignment};
 use logd_proto::message;
@@ -122,6 +123,17 @@ impl ConsumerGroup {
         }
         cx.journal.check_capacity()?;
         self.check_room(&join.member_id, join.instance_id.as_ref(), cx.limits)?;
+        // Members from before a change of the policy may stay.
+        let known = match &join.instance_id {
+            Some(instance) => self.instances.get(instance),
+            None => Some(&join.member_id),
+        };
+        let known = known.and_then(|id| self.members.get(id));
+        if cx.limits.consumer.migration_policy == MigrationPolicy::Disabled
+            && !known.is_some_and(Member::is_classic)
+        {
+            return Err(Refusal::InconsistentProtocol);
+        }
         // A later downgrade needs a protocol that all classic members support.
         let classic = self.members.values().filter(|member| member.is_classic());
         let is_common = |offered: &Protocol| {
@@ -138,6 +150,9 @@ impl ConsumerGroup {
             .ok_or(Refusal::InconsistentProtocol)?
             .name
             .clone();
+        if join.member_id.is_empty() && join.takes_member_id && join.instance_id.is_none() {
+            return Ok((JoinReply::MemberIdRequired(join.fresh_member_id), 0));
+        }
         let parsed = parse_subscription(
             join.protocols,
             join.session_timeout,
@@ -151,8 +166,6 @@ impl ConsumerGroup {
                 self.member(&join.member_id, join.instance_id.as_ref())?;
             }
             join.member_id
-        } else if join.takes_member_id && join.instance_id.is_none() {
-            return Ok((JoinReply::MemberIdRequired(join.fresh_member_id), 0));
         } else {
             owned.clear();
             join.fresh_member_id

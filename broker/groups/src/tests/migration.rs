@@ -141,3 +141,15 @@ fn a_refused_upgrade_leaves_the_group_alone_until_it_is_empty() {
         );
     }
 }
+
+#[test]
+fn a_disabled_migration_keeps_new_classic_members_out_of_a_consumer_group() {
+    let mut world = classic_group(None);
+    assert_eq!(world.beat(request("n", 0, [])), Ok((2, vec![])));
+    world.group.limits.consumer.migration_policy = MigrationPolicy::Disabled;
+    assert!(matches!(
+        now(world.join(cooperative("", vec![]))),
+        JoinReply::Refused(Refusal::InconsistentProtocol)
+    ));
+    assert_eq!(rejoin(&mut world, vec![0, 1]), (1, vec![0]));
+}

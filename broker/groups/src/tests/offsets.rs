@@ -52,10 +52,15 @@ fn trap_26_a_member_commits_in_its_generation_only_and_not_while_shares_are_deal
 }
 
 #[test]
-fn a_generation_of_a_group_that_does_not_exist_is_illegal() {
+fn a_members_commit_to_a_group_that_does_not_exist_is_refused() {
     let mut world = World::new();
+    assert_eq!(now(world.commit("m", 5, 1)), Err(Refusal::NotFound));
+    let before_version_9 = Commit {
+        supports_member_epoch: false,
+        ..commit("m", 5, "t", 1)
+    };
     assert_eq!(
-        now(world.commit("m", 5, 1)),
+        now(world.ask(|ticket| Event::Commit(ticket, before_version_9))),
         Err(Refusal::IllegalGeneration)
     );
     assert!(world.group.is_vacant());
@@ -254,4 +259,9 @@ fn single_offsets_are_deleted_unless_the_group_reads_the_topic() {
         (world.committed("t"), world.committed("former")),
         (Some(1), None)
     );
+
+    let _rebalancing = world.join(old_client("c"));
+    let places = vec![("t".into(), 0), ("former".into(), 0)];
+    let answer = now(world.ask(|ticket| Event::DeleteOffsets(ticket, places)));
+    assert_eq!(answer, Ok(vec![Err(Refusal::Subscribed), Ok(())]));
 }

@@ -2,7 +2,7 @@
 
 use super::super::errors::told;
 use super::super::{Context, Services, operations};
-use super::{code, outcome, wire};
+use super::{code, named, outcome, wire};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_cluster::ClusterState;
 use logd_groups::consumer::MemberState;
@@ -12,8 +12,8 @@ use logd_proto::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
 use logd_proto::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
-use logd_proto::{ErrorCode, message};
-use std::collections::HashSet;
+use logd_proto::{ErrorCode, StrBytes, message};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 pub async fn describe(
@@ -63,11 +63,12 @@ fn failed(code: ErrorCode) -> DescribedGroup {
 async fn describe_group(
     services: &Services,
     context: &Context,
-    id: &str,
+    id: &StrBytes,
 ) -> Result<DescribedGroup, ErrorCode> {
     services
         .question(context, Operation::Describe, Kind::Group)
         .check(id)?;
+    let id = named(id).map_err(code)?;
     let group = outcome(services.groups.submit(id, Event::ConsumerDescribe).await)
         .await
         .map_err(code)?;
@@ -94,17 +95,20 @@ async fn describe_group(
 }
 
 fn member(id: &Name, state: &MemberState, view: &ClusterState) -> Member {
-    let metadata = &state.metadata;
+    let (metadata, current) = (&state.metadata, &state.current);
+    // A member holds its partitions until it has revoked them.
+    let mut held = BTreeSet::new();
+    held.extend(current.assigned.keys().chain(current.revoking.keys()));
     message!(Member {
         member_id: wire(id),
         instance_id: metadata.instance_id.as_ref().map(wire),
         rack_id: metadata.rack_id.as_ref().map(wire),
-        member_epoch: state.current.epoch,
+        member_epoch: current.epoch,
         client_id: wire(&metadata.client_id),
         client_host: wire(&metadata.client_host),
         subscribed_topic_names: metadata.topics.iter().map(wire).collect(),
-        subscribed_topic_regex: metadata.regex.as_ref().map(wire),
-        assignment: assignment(state.current.assigned.keys(), view),
+        subscribed_topic_regex: Some(metadata.regex.as_ref().map(wire).unwrap_or_default()),
+        assignment: assignment(held.into_iter(), view),
         target_assignment: assignment(state.target.iter(), view),
         member_type: i8::from(metadata.classic.is_none()),
     })

@@ -2,7 +2,7 @@
 
 use super::super::errors::told;
 use super::super::{Context, Services};
-use super::{code, name, outcome, settled, verdict};
+use super::{code, name, named, outcome, settled, verdict};
 use futures_util::future::join_all;
 use logd_base::access::{Kind, Operation};
 use logd_groups::{Event, Name, Refusal, Verdicts};
@@ -79,7 +79,10 @@ pub async fn delete_offsets(
     let asked: Asked = asked.collect();
     let places: Vec<(Name, i32)> = asked.iter().flat_map(places).collect();
     let event = |ticket| Event::DeleteOffsets(ticket, places);
-    let submitted = services.groups.submit(&request.group_id, event).await;
+    let submitted = match named(&request.group_id) {
+        Ok(group) => services.groups.submit(group, event).await,
+        Err(refusal) => Err(refusal),
+    };
     async move { deleted(asked, outcome(submitted).await) }
 }
 

@@ -116,6 +116,9 @@ pub(in crate::api) async fn commit(
     if weighed.commit.offsets.is_empty() {
         return Ok(in_transaction(weighed.answer(Ok(Vec::new()))));
     }
+    if group.is_empty() {
+        return Ok(in_transaction(weighed.answer(Err(Refusal::InvalidGroupId))));
+    }
     let producer: Producer = (request.producer_id, request.producer_epoch);
     let away = Refused::Group(ErrorCode::NotCoordinator);
     let partition = services.partition_of_group(group).ok_or(away)?;

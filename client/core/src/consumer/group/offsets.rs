@@ -51,6 +51,7 @@ pub(crate) fn is_membership_error(code: Option<ErrorCode>) -> bool {
             ErrorCode::RebalanceInProgress
                 | ErrorCode::IllegalGeneration
                 | ErrorCode::UnknownMemberId
+                | ErrorCode::GroupIdNotFound
                 | ErrorCode::FencedInstanceId
                 | ErrorCode::FencedMemberEpoch
                 | ErrorCode::StaleMemberEpoch
