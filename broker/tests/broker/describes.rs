@@ -309,3 +309,50 @@ async fn a_lower_expiration_frees_the_producers_of_an_idle_partition() {
         assert_eq!(produced(&mut socket, &request).await[0].base_offset, 1);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_describes_its_producers() {
+    let members = Broker::cluster(3).start().await;
+    members[0].create("written", &[&[1, 2, 3]]).await;
+    let mut batch = BatchBuilder::new().producer(9, 0, 0);
+    batch.push(77, None, Some(b"value"), &[]).unwrap();
+    let write = produce("written", -1, 30_000, vec![batch.build().unwrap()]);
+    let mut socket = members[0].connect().await;
+    let written = async || produced(&mut socket, &write).await[0].error_code;
+    crate::common::until_seen("the write", written, |code| *code == 0).await;
+    let topic = message!(describe_producers_request::TopicRequest {
+        name: "written".into(),
+        partition_indexes: vec![0]
+    });
+    let request = message!(DescribeProducersRequest {
+        topics: vec![topic]
+    });
+    let mut socket = members[1].connect().await;
+    let described = async || {
+        ask(&mut socket, &request, 0)
+            .await
+            .topics
+            .remove(0)
+            .partitions
+            .remove(0)
+    };
+    crate::common::until_seen("the producer", described, |p| p.active_producers.len() == 1).await;
+}
+
+#[tokio::test]
+async fn requests_about_an_empty_topic_name_or_an_unknown_entity_type_get_kafkas_codes() {
+    let broker = Broker::start();
+    let mut socket = broker.connect().await;
+    let change = [("retention.ms", SET, Some("1000"))];
+    let altered = alter_or_try(&mut socket, (2, ""), &change, false).await;
+    assert_eq!(altered.0, ErrorCode::InvalidRequest.code());
+    let component = message!(describe_client_quotas_request::ComponentData {
+        entity_type: "other".into(),
+        match_type: 2
+    });
+    let request = message!(DescribeClientQuotasRequest {
+        components: vec![component]
+    });
+    let code = ask(&mut socket, &request, 1).await.error_code;
+    assert_eq!(code, ErrorCode::UnsupportedVersion.code());
+}

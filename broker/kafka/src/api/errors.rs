@@ -238,6 +238,7 @@ pub fn alter_configs(error: &AlterConfigsError) -> ErrorCode {
         | AlterConfigsError::NoValue(_)
         | AlterConfigsError::UnknownOperation(_)
         | AlterConfigsError::UnknownType(_)
+        | AlterConfigsError::NoTopic
         | AlterConfigsError::NoBroker(_) => ErrorCode::InvalidRequest,
         AlterConfigsError::Denied(kind) => denied(*kind),
         AlterConfigsError::DeadLetterTopicDenied(_) => denied(Kind::Topic),

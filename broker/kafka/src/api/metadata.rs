@@ -84,6 +84,10 @@ pub async fn answer(
     }
     let state = services.cluster.view();
     let brokers = told_of(brokers(&state, &context.listener), &away, &topics);
+    if context.version == 0 {
+        let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        partitions.for_each(omit_offline_replicas);
+    }
     // Any broker forwards admin requests, so the one that was asked is as good a controller as any.
     let controller_id = listed_controller(&services, services.cluster.node_id(), &brokers);
     message!(MetadataResponse {
@@ -97,6 +101,17 @@ pub async fn answer(
             request.include_cluster_authorized_operations,
         ),
     })
+}
+
+/// Clients of version 0 look each replica up among the brokers.
+fn omit_offline_replicas(partition: &mut MetadataResponsePartition) {
+    let (offline, leader) = (&partition.offline_replicas, partition.leader_id);
+    let is_listed = |node: &i32| *node == leader || !offline.contains(node);
+    if partition.error_code == 0 && !partition.replica_nodes.iter().all(is_listed) {
+        partition.error_code = errors::told(ErrorCode::ReplicaNotAvailable);
+    }
+    partition.replica_nodes.retain(is_listed);
+    partition.isr_nodes.retain(is_listed);
 }
 
 /// The controller that clients are told of. They must find it among `brokers`, so a live broker
@@ -338,6 +353,22 @@ pub(super) fn partition(
 mod tests {
     use super::*;
     use logd_replication::partition::Leadership;
+
+    #[test]
+    fn version_0_lists_only_live_replicas() {
+        let mut partition = message!(MetadataResponsePartition {
+            leader_id: 1,
+            replica_nodes: vec![1, 2, 3],
+            isr_nodes: vec![1, 2, 3],
+            offline_replicas: vec![2],
+        });
+        omit_offline_replicas(&mut partition);
+        assert_eq!(partition.error_code, ErrorCode::ReplicaNotAvailable.code());
+        assert_eq!(
+            [partition.replica_nodes, partition.isr_nodes],
+            [[1, 3], [1, 3]]
+        );
+    }
 
     #[test]
     fn brokers_name_one_leader_per_epoch_during_a_transfer() {

@@ -1,4 +1,5 @@
-//! DescribeProducers: which idempotent producers a partition remembers, as its leader has it.
+//! DescribeProducers: which idempotent producers a partition remembers. As in Kafka, a follower responds too:
+//! `kafka-transactions.sh find-hanging --broker-id` asks one broker about all its replicas.
 
 use super::{Context, Services, errors};
 use logd_base::access::{Kind, Operation};
@@ -44,7 +45,7 @@ async fn active(
     index: i32,
 ) -> Result<Vec<(ActiveProducer, ProducerTransaction)>, ErrorCode> {
     let partition = services.partition_by_name(topic, index)?;
-    match partition.lease().confirm().await {
+    match partition.reader().check_follower(-1).is_ok() || partition.lease().confirm().await {
         true => Ok(partition.active_producers()),
         false => Err(ErrorCode::NotLeaderOrFollower),
     }

@@ -44,8 +44,12 @@ pub fn describe(
     let filters = match filters(&request.components) {
         Ok(filters) => filters,
         Err(why) => {
-            let code = errors::told(ErrorCode::InvalidRequest);
-            return failed(code, Some(why.into()));
+            let mut types = request.components.iter().map(|c| c.entity_type.as_str());
+            let code = match types.all(|kind| ["", USER, CLIENT, IP].contains(&kind)) {
+                true => ErrorCode::InvalidRequest,
+                false => ErrorCode::UnsupportedVersion,
+            };
+            return failed(errors::told(code), Some(why.into()));
         }
     };
     let quotas = &services.cluster.view().quotas;

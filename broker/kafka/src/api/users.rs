@@ -180,10 +180,12 @@ fn changes(users: &Users, request: &AlterUserScramCredentialsRequest) -> Changes
                 new.insert(change);
             }
             // Kafka refuses it even for two mechanisms.
-            Entry::Occupied(mut known) => {
+            Entry::Occupied(mut known) if known.get().is_ok() => {
                 let why = "a user can be changed once in a request".to_owned();
                 drop(known.insert(Err((ErrorCode::DuplicateResource, why))));
             }
+            // The first error stays.
+            Entry::Occupied(_) => {}
         }
     }
     changes

@@ -54,6 +54,10 @@ pub enum AlterConfigsError {
     Group(#[from] AlterGroupError),
     #[error("{0:?} is not a broker's number; an empty name means all brokers")]
     NoBroker(String),
+    #[error(
+        "a topic's name may not be empty; the defaults of all topics are settings of the brokers"
+    )]
+    NoTopic,
 }
 
 /// Settings that decide who may do what, by how their names begin. Who could change them could do everything.
@@ -286,6 +290,7 @@ async fn alter(
     };
     let cluster = &services.cluster;
     match wanted.kind {
+        TOPIC if wanted.name.is_empty() => Err(AlterConfigsError::NoTopic),
         TOPIC => {
             if services.names_private_topic(&wanted.name) {
                 let keys = alteration.changes.keys().map(String::as_str);
