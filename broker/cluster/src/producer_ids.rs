@@ -38,8 +38,7 @@ impl ProducerIdAllocator {
     async fn take_producer_id(self: &Arc<Self>) -> Result<i64, ProducerIdError> {
         loop {
             let view = self.metadata.view();
-            let first = view
-                .producer_id_floor
+            let first = crate::metadata::producer_ids::first_tracked_id(&view)
                 .unwrap_or(view.mirrors.first_producer_id);
             if let Some(id) = self.block.lock().find(|id| *id >= first) {
                 return Ok(id);

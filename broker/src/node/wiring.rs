@@ -55,9 +55,7 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
     let view = cluster.watch();
     let has_producer_formats: crate::partition::FeatureGate =
         Arc::new(move || view.borrow().features >= FeatureLevel::PRODUCER_EXPIRATION);
-    let view = cluster.watch();
-    let tracked_producer_ids: crate::partition::TrackedProducerIds =
-        Arc::new(move || crate::cluster::tracked_producer_ids(&view.borrow()));
+    let view = Arc::new(cluster.watch());
     let brokers = cluster.clone();
     let node_of = Arc::new(move |disk| brokers.view().node_of(disk));
     Arc::new(move |topic: &Topic, index: i32| PartitionSpec {
@@ -86,7 +84,10 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
         config: Arc::new(topic.config.over(&settings.snapshot().topics)),
         producer_expiration_ms: producer_expiration_ms.clone(),
         has_producer_formats: has_producer_formats.clone(),
-        tracked_producer_ids: tracked_producer_ids.clone(),
+        tracked_producer_ids: {
+            let (view, name) = (view.clone(), topic.name.clone());
+            Arc::new(move || crate::cluster::tracked_producer_ids(&view.borrow(), &name))
+        },
         clock: clock.clone(),
     })
 }

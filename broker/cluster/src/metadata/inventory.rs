@@ -102,6 +102,7 @@ impl StoredKind {
             // These describe the cluster's own brokers and logs.
             next_producer_id: _,
             producer_id_floor: _,
+            topic_producer_floors: _,
             resources_applied: _,
             cluster: _,
             brokers: _,

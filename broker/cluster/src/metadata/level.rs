@@ -18,6 +18,7 @@
 //! | 14 | mirroring: links, mirror topics and their log entries |
 //! | 15 | logged expiration and compact state of producers; recorded losses of links and backups; S3 host names in use |
 //! | 16 | catch-up that its receiver paces; checks and repairs of replica placement; topics that a restore left behind; forgotten producers and the floor of producer IDs |
+//! | 17 | the topic settings of Kafka 3 (`topic_config::since`); `metadata.version` for Kafka's tools; a floor of producer IDs for each deleted topic's name |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -30,7 +31,7 @@ use std::fmt;
 pub struct FeatureLevel(u32);
 
 /// What this build understands: the last line of the table above.
-pub const BUILD: FeatureLevel = FeatureLevel(16);
+pub const BUILD: FeatureLevel = FeatureLevel(17);
 
 impl FeatureLevel {
     /// Builds below it cannot open data directories of format 2.
@@ -107,6 +108,12 @@ impl FeatureLevel {
 
     /// Builds below it do not record which producers a partition may have forgotten.
     pub const FORGOTTEN_PRODUCERS: Self = Self(16);
+
+    /// Builds below it do not announce Kafka's feature `metadata.version`.
+    pub const METADATA_VERSION: Self = Self(17);
+
+    /// Builds below it stop tracking all producers when any topic is deleted.
+    pub const TOPIC_PRODUCER_FLOORS: Self = Self(17);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);

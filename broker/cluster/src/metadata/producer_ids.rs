@@ -3,8 +3,10 @@
 //! Such a producer begins at sequence 0 in a partition that has never known it. Every command after which a client may find
 //! a partition without its earlier batches must raise the floor. Creating a topic must not: new topics need the rule most.
 
+use super::level::FeatureLevel;
 use super::state::ClusterState;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// More IDs than the cluster allocates while one broker's metadata lags.
 const LAG_MARGIN: i64 = 1 << 32;
@@ -13,11 +15,36 @@ const LAG_MARGIN: i64 = 1 << 32;
 const SKIPPED_IDS_MIN: i64 = 1 << 40;
 const SKIPPED_IDS_RANDOM_BITS: u32 = 47;
 
-/// The IDs of the producers that a partition either knows, has recorded as forgotten, or has never stored a batch of.
+/// Part of the format. Beyond so many names of deleted topics, the lowest floor becomes that of all topics.
+const TOPIC_FLOORS_MAX: usize = 1_024;
+
+/// The IDs of the producers that a partition of `topic` either knows, has recorded as forgotten, or has never stored a batch of.
 /// Empty below feature level 16.
-pub fn tracked_producer_ids(state: &ClusterState) -> Range<i64> {
+pub fn tracked_producer_ids(state: &ClusterState, topic: &str) -> Range<i64> {
     let end = state.next_producer_id.saturating_add(LAG_MARGIN);
-    state.producer_id_floor.map_or(0..0, |floor| floor..end)
+    let floor = state.topic_producer_floors.get(topic).copied();
+    floor
+        .or(state.producer_id_floor)
+        .map_or(0..0, |floor| floor..end)
+}
+
+/// The lowest ID that every topic tracks. Brokers hand out no lower one.
+pub(crate) fn first_tracked_id(state: &ClusterState) -> Option<i64> {
+    let highest = state.topic_producer_floors.values().max().copied();
+    highest.or(state.producer_id_floor)
+}
+
+/// Clients keep their sequences by topic name, so a deletion concerns only later topics of that name.
+pub(super) fn raise_topic_floor(state: &mut ClusterState, topic: &str) {
+    if state.features < FeatureLevel::TOPIC_PRODUCER_FLOORS {
+        return state.raise_producer_id_floor();
+    }
+    let floors = Arc::make_mut(&mut state.topic_producer_floors);
+    floors.insert(topic.to_owned(), state.next_producer_id);
+    if floors.len() > TOPIC_FLOORS_MAX {
+        state.producer_id_floor = floors.values().min().copied();
+        floors.retain(|_, floor| Some(*floor) > state.producer_id_floor);
+    }
 }
 
 /// Skips a random number of IDs, so that the producers of another cluster, or of this one before its disks were wiped, do
@@ -33,7 +60,6 @@ pub(super) fn begin_tracking_producers(state: &mut ClusterState) {
 mod tests {
     use super::*;
     use crate::metadata::command::*;
-    use crate::metadata::level::FeatureLevel;
     use crate::metadata::mirror_state::MirrorLink;
     use crate::metadata::register::tests::broker;
     use crate::metadata::remote_state::{ClusterBackup, TopicRestore};
@@ -72,10 +98,14 @@ mod tests {
         state.next_producer_id - 1
     }
 
-    /// Asks a snapshot of the state.
     fn is_tracked(state: &ClusterState, id: i64) -> bool {
+        is_tracked_in(state, "1", id)
+    }
+
+    /// Asks a snapshot of the state.
+    fn is_tracked_in(state: &ClusterState, topic: &str, id: i64) -> bool {
         let restored = ClusterState::decode(&state.encode().unwrap()).unwrap();
-        tracked_producer_ids(&restored).contains(&id)
+        tracked_producer_ids(&restored, topic).contains(&id)
     }
 
     fn commands_that_lose_history() -> [Command; 6] {
@@ -123,8 +153,9 @@ mod tests {
 
     #[test]
     fn only_later_producers_are_tracked_after_a_loss_of_history() {
-        for command in commands_that_lose_history() {
-            let mut state = cluster(DISK, 16);
+        let at = |level| commands_that_lose_history().map(|command| (level, command));
+        for (level, command) in [at(16), at(17)].concat() {
+            let mut state = cluster(DISK, level);
             let earlier = allocate(&mut state);
             assert!(is_tracked(&state, earlier));
             assert_eq!(state.apply(command.clone()), Answer::Done);
@@ -141,12 +172,46 @@ mod tests {
     }
 
     #[test]
+    fn from_level_17_a_deletion_spares_the_producers_of_other_topics() {
+        for level in [16, 17] {
+            let mut state = cluster(DISK, level);
+            let producer = allocate(&mut state);
+            state.delete(topic(1).id.0, 0);
+            assert_eq!(is_tracked_in(&state, "2", producer), level == 17);
+            assert_eq!(state.topic_producer_floors.is_empty(), level == 16);
+            assert_eq!(first_tracked_id(&state), Some(producer + 1));
+        }
+    }
+
+    #[test]
+    fn the_earliest_deletion_counts_for_all_topics_when_there_are_too_many() {
+        let mut state = cluster(DISK, 17);
+        let mut delete = |name: usize| {
+            let producer = allocate(&mut state);
+            raise_topic_floor(&mut state, &name.to_string());
+            producer
+        };
+        let producers = Vec::from_iter((0..=TOPIC_FLOORS_MAX).map(&mut delete));
+        assert_eq!(state.topic_producer_floors.len(), TOPIC_FLOORS_MAX);
+        for (topic, tracked) in [
+            ("0", [false, true]),
+            ("1", [false, false]),
+            ("other", [false, true]),
+        ] {
+            assert_eq!(
+                [0, 1].map(|n| is_tracked_in(&state, topic, producers[n])),
+                tracked
+            );
+        }
+    }
+
+    #[test]
     fn below_level_16_nothing_is_tracked_or_stored() {
         for command in commands_that_lose_history() {
             let mut state = cluster(DISK, 15);
             assert_eq!(allocate(&mut state), PRODUCER_ID_BLOCK - 1);
             assert_eq!(state.apply(command), Answer::Done);
-            assert!(tracked_producer_ids(&state).is_empty());
+            assert!(tracked_producer_ids(&state, "1").is_empty());
             assert!(
                 !String::from_utf8(state.encode().unwrap())
                     .unwrap()

@@ -92,6 +92,8 @@ pub struct ClusterState {
     pub(crate) next_producer_id: i64,
     /// Any partition may have lost the history of a producer below it. `None` below feature level 16.
     pub(crate) producer_id_floor: Option<i64>,
+    /// Higher floors, for the names of deleted topics.
+    pub(super) topic_producer_floors: Arc<BTreeMap<String, i64>>,
     pub(super) last_node_id: i32,
     /// The highest leader epoch of all topics that were deleted.
     pub(super) epochs_used: i32,
@@ -114,6 +116,8 @@ struct Saved {
     next_producer_id: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     producer_id_floor: Option<i64>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    topic_producer_floors: BTreeMap<String, i64>,
     #[serde(default)]
     last_node_id: i32,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -279,6 +283,7 @@ impl ClusterState {
     pub(super) fn raise_producer_id_floor(&mut self) {
         if let Some(floor) = &mut self.producer_id_floor {
             *floor = self.next_producer_id;
+            self.topic_producer_floors = Arc::default();
         }
     }
 
@@ -288,7 +293,7 @@ impl ClusterState {
         };
         self.epochs_used = self.epochs_used.max(epoch);
         self.names.remove(&topic.name);
-        self.raise_producer_id_floor();
+        super::producer_ids::raise_topic_floor(self, &topic.name);
         Arc::make_mut(&mut self.failovers).remove_topic(TopicId(id));
         if !self.remote.is_unused() {
             let remote = Arc::make_mut(&mut self.remote);
@@ -319,6 +324,7 @@ impl ClusterState {
             unreaped: self.tombstones.values().cloned().collect(),
             next_producer_id: self.next_producer_id,
             producer_id_floor: self.producer_id_floor,
+            topic_producer_floors: (*self.topic_producer_floors).clone(),
             last_node_id: self.last_node_id,
             epochs_used: self.epochs_used,
             duties: self.duties.clone(),
@@ -357,6 +363,7 @@ impl ClusterState {
             tombstones: tombstones.collect(),
             next_producer_id: saved.next_producer_id,
             producer_id_floor: saved.producer_id_floor,
+            topic_producer_floors: Arc::new(saved.topic_producer_floors),
             last_node_id: saved
                 .last_node_id
                 .max(everybody.last().copied().unwrap_or(UNASSIGNED)),
