@@ -209,17 +209,13 @@ mod tests {
     use super::*;
     use std::future::{pending, ready};
 
+    /// The handler tells the sequencer by this whether the batch will come again.
     #[tokio::test]
-    async fn a_timeout_is_reported_but_an_invalid_batch_is_not() {
-        let (now, mut timeouts) = (Instant::now(), 0);
+    async fn a_timeout_is_retriable_but_an_invalid_batch_is_not() {
+        let now = Instant::now();
         let invalid = ready(Err(ProduceError::from(ErrorCode::InvalidRecord)));
-        in_time::<()>(now, || timeouts += 1, invalid)
-            .await
-            .unwrap_err();
-        assert_eq!(timeouts, 0);
-        in_time::<()>(now, || timeouts += 1, pending())
-            .await
-            .unwrap_err();
-        assert_eq!(timeouts, 1);
+        let invalid = in_time::<()>(now, invalid).await.unwrap_err();
+        let late = in_time::<()>(now, pending()).await.unwrap_err();
+        assert!(late.is_retriable() && !invalid.is_retriable());
     }
 }
