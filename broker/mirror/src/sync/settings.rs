@@ -1,7 +1,9 @@
 //! Which of a source topic's settings its mirror gets. Pure.
 
 use crate::error::{MirrorError, Result};
-use logd_base::config::topic::TopicConfig;
+use logd_base::config::topic::{
+    TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_DIFFERENCE, TopicConfig, since,
+};
 use logd_client_core::TopicSetting;
 use logd_cluster::{FeatureLevel, Topic};
 use logd_proto::collect::CollectBTree;
@@ -23,8 +25,8 @@ const ESSENTIAL: [&str; 7] = [
 const INHERITED: [&str; 7] = [
     "compression.type",
     "max.compaction.lag.ms",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
+    TIMESTAMP_AFTER,
+    TIMESTAMP_BEFORE,
     "min.cleanable.dirty.ratio",
     "segment.bytes",
     "segment.ms",
@@ -52,7 +54,20 @@ pub struct MirrorSettings {
 }
 
 impl MirrorSettings {
-    pub fn of(source: Vec<TopicSetting>) -> Result<Self> {
+    /// A setting that needs a higher feature level than `level` is omitted, so that the topic is mirrored nevertheless.
+    pub fn of(mut source: Vec<TopicSetting>, level: FeatureLevel) -> Result<Self> {
+        let is_supported = |name: &str, value: &str| since(name, value) <= level.number();
+        let has_difference = source.iter().any(|setting| {
+            let value = setting.value.as_deref().filter(|_| setting.is_own);
+            setting.name == TIMESTAMP_DIFFERENCE
+                && value.is_some_and(|v| is_supported(&setting.name, v))
+        });
+        // Kafka 3 shows its successors as unlimited while it applies. As overrides they would hide it.
+        source.retain(|setting| {
+            let is_successor = [TIMESTAMP_AFTER, TIMESTAMP_BEFORE].contains(&setting.name.as_str());
+            let limit = setting.value.as_deref().and_then(|v| v.parse().ok());
+            !(has_difference && is_successor && limit == Some(i64::MAX))
+        });
         let mut settings = Self::default();
         for TopicSetting {
             name,
@@ -75,9 +90,10 @@ impl MirrorSettings {
             match TopicConfig::parse(&[(name.clone(), value.clone())].into()) {
                 Err(error) if is_essential => return Err(MirrorError::retriable(error)),
                 Ok(_)
-                    if !CLUSTER_SPECIFIC
-                        .iter()
-                        .any(|prefix| name.starts_with(prefix)) =>
+                    if is_supported(&name, &value)
+                        && !CLUSTER_SPECIFIC
+                            .iter()
+                            .any(|prefix| name.starts_with(prefix)) =>
                 {
                     drop(settings.copied.insert(name, value))
                 }
@@ -135,6 +151,28 @@ impl MirrorSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unlimited_defaults_do_not_hide_the_timestamp_limit_of_kafka_3() {
+        let setting = |name: &str, value: i64, is_own| TopicSetting {
+            name: name.to_owned(),
+            value: Some(value.to_string()),
+            is_own,
+            default: None,
+            default_source: logd_client_core::SettingSource::Default,
+        };
+        let source = vec![
+            setting(TIMESTAMP_AFTER, i64::MAX, false),
+            setting(TIMESTAMP_BEFORE, 20, true),
+            setting(TIMESTAMP_DIFFERENCE, 10, true),
+        ];
+        let limits = |level| {
+            let settings = MirrorSettings::of(source.clone(), FeatureLevel::new(level)).unwrap();
+            let config = TopicConfig::parse(&settings.copied).unwrap();
+            (config.timestamp_min(100), config.timestamp_max(100))
+        };
+        assert_eq!([16, 17].map(limits), [(80, i64::MAX), (80, 110)]);
+    }
 
     #[test]
     fn the_first_copy_of_a_default_keeps_a_local_override() {

@@ -138,8 +138,8 @@ impl TopicSync<'_> {
     }
 
     async fn settings(&self, name: &str, findings: &mut Vec<Finding>) -> Result<MirrorSettings> {
-        let settings =
-            MirrorSettings::of(Box::pin(self.source.client.admin().topic_settings(name)).await?)?;
+        let source = Box::pin(self.source.client.admin().topic_settings(name)).await?;
+        let settings = MirrorSettings::of(source, self.context.cluster.view().features)?;
         if !settings.omitted.is_empty() {
             findings.push(finding(
                 false,

@@ -323,3 +323,32 @@ async fn a_paused_topic_counts_what_it_missed_and_a_deleted_one_waits_for_a_resy
     target.assert_mirrors(&source, "t").await;
     assert!(!has_topic(&target.broker, "other").await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_of_kafka_3_are_copied_from_feature_level_17() {
+    const NAME: &str = "message.timestamp.difference.max.ms";
+    let source = start("", &[]);
+    source.create_with("t", &[&[1]], &[(NAME, "7200000")]).await;
+    let mut target = Target::start(source.kafka, "", &[("LOGD_NODE__FEATURE_LEVEL_MAX", "16")]);
+    let checked = target.rpc().check(everything()).await.unwrap().into_inner();
+    let has = |words: &str| checked.findings.iter().any(|f| f.message.contains(words));
+    assert!(
+        has(&format!("not copied: {NAME}")) && !has("Fetch 0"),
+        "{checked:?}"
+    );
+    target.create(everything()).await;
+    target.until_end("t", 0).await;
+
+    target.broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "0");
+    target.broker.kill_and_restart();
+    let settings = async || {
+        admin(&target.broker)
+            .topic_settings("t")
+            .await
+            .unwrap_or_default()
+    };
+    crate::common::until_seen("the setting", settings, |all| {
+        all.iter().any(|s| s.name == NAME)
+    })
+    .await;
+}

@@ -3,14 +3,16 @@
 //! Promise: the first layer of a [`ConfigEntry`] is the value that this broker uses.
 //! Not here: Kafka's numbers for kinds and sources.
 
-use super::table::{Row, TABLE};
-use super::{TopicConfig, TopicDefaults, UNUSED, static_default_of};
+use super::table::{Row, TABLE, TIMESTAMP_DIFFERENCE};
+use super::{TopicConfig, TopicDefaults, UNUSED, kafka_3_default, static_default_of};
 use crate::config::described::{ConfigEntry, Layer, Source};
 
 impl TopicConfig {
     /// Every configuration of the topic, by name.
     pub fn described(&self) -> Vec<ConfigEntry> {
-        TABLE.iter().map(|row| self.describe(row)).collect()
+        let is_shown = |row: &&Row| !row.is_from_kafka_3 || self.asked.contains_key(row.name);
+        let shown = TABLE.iter().filter(is_shown);
+        shown.map(|row| self.describe(row)).collect()
     }
 
     fn describe(&self, row: &Row) -> ConfigEntry {
@@ -19,6 +21,12 @@ impl TopicConfig {
             value: value.clone(),
             source: Source::Topic,
         });
+        // Not the topic's own: a tool that compares overrides with a file would try to delete it again and again.
+        let inherited = kafka_3_default(row.name, &self.asked).map(|value| Layer {
+            name: TIMESTAMP_DIFFERENCE.to_owned(),
+            value: value.clone(),
+            source: Source::Default,
+        });
         ConfigEntry {
             name: row.name.to_owned(),
             kind: row.kind,
@@ -26,6 +34,7 @@ impl TopicConfig {
             documentation: documentation(row),
             layers: own
                 .into_iter()
+                .chain(inherited)
                 .chain(broker_layers(row, &self.defaults))
                 .collect(),
         }

@@ -20,7 +20,7 @@ pub use error::ConfigError;
 pub use overlay::{Overlay, check_default, default_without_effect, list_of, names_of_broker};
 pub use remote::RemotePolicy;
 pub use since::{batch_since, in_sync_since, since};
-pub use table::{BACKUP, SINGLE_COPY};
+pub use table::{BACKUP, SINGLE_COPY, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_DIFFERENCE};
 
 use super::sections::topics::TopicsConfig;
 use logd_proto::record_batch::{Codec, Compression, RecordRules};
@@ -148,6 +148,7 @@ impl TopicConfig {
         let text = |name: &str| {
             asked
                 .get(name)
+                .or_else(|| kafka_3_default(name, &asked))
                 .map_or_else(|| default_of(name, &defaults), Clone::clone)
         };
         // The table has checked every value, its own defaults too, so the zero is never used.
@@ -351,6 +352,14 @@ fn stored_as(word: &str, level: impl Fn(&str) -> Option<i32>) -> Option<Codec> {
         _ => return None,
     };
     Some(Codec { compression, level })
+}
+
+/// The topic's `message.timestamp.difference.max.ms`, if `name` is one of its successors.
+fn kafka_3_default<'a>(name: &str, asked: &'a BTreeMap<&str, String>) -> Option<&'a String> {
+    let is_successor = [table::TIMESTAMP_AFTER, table::TIMESTAMP_BEFORE].contains(&name);
+    asked
+        .get(table::TIMESTAMP_DIFFERENCE)
+        .filter(|_| is_successor)
 }
 
 /// The value if the topic sets none: the broker's if it has one, the table's otherwise.

@@ -16,6 +16,8 @@ pub enum Rule {
     Policies,
     /// `*`, or replicas such as `0:1`: a partition and a broker.
     Replicas,
+    /// A version of Kafka, such as `0.10.2` or `2.8-IV1`.
+    KafkaVersion,
 }
 
 impl Rule {
@@ -29,6 +31,7 @@ impl Rule {
             Rule::Word(words) => words.join(" or "),
             Rule::Policies => "delete, compact, both with a comma, or nothing".to_owned(),
             Rule::Replicas => "*, or partitions and brokers such as 0:1,0:2, or nothing".to_owned(),
+            Rule::KafkaVersion => "a Kafka version such as 2.8 or 3.0-IV1".to_owned(),
         }
     }
 
@@ -48,6 +51,7 @@ impl Rule {
             Rule::Policies => policies(value),
             Rule::Replicas if value == "*" => Some(value.to_owned()),
             Rule::Replicas => replicas(value),
+            Rule::KafkaVersion => is_kafka_version(value).then(|| value.to_owned()),
         }
     }
 }
@@ -74,7 +78,15 @@ fn replicas(value: &str) -> Option<String> {
 }
 
 fn is_replica(word: &str) -> bool {
-    let is_number = |n: &str| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit());
     let pair = word.split_once(':');
     pair.is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
+}
+
+fn is_kafka_version(value: &str) -> bool {
+    let (release, revision) = value.split_once("-IV").unwrap_or((value, "0"));
+    release.contains('.') && release.split('.').all(is_number) && is_number(revision)
+}
+
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
 }

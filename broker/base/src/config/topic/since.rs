@@ -25,6 +25,9 @@ const KAFKA_4_4_SETTINGS: u32 = 11;
 /// From here on topics can be tiered and backed up.
 const TIERED_STORAGE: u32 = 13;
 
+/// From here on the topic settings that Kafka 4 removed are known.
+const KAFKA_3_SETTINGS: u32 = 17;
+
 /// Builds below that level keep no larger batch.
 const BATCH_BYTES_MAX_BELOW: usize = 48 << 20;
 
@@ -52,6 +55,7 @@ pub fn since(name: &str, value: &str) -> u32 {
     let is_it = |row: &&Row| row.name == name || row.broker_name == name;
     let row = table::TABLE.iter().find(is_it);
     let is_new = match row.filter(|row| row.check(value).is_ok()) {
+        Some(row) if row.is_from_kafka_3 => return KAFKA_3_SETTINGS,
         Some(row) if row.needs_level_11 => return KAFKA_4_4_SETTINGS,
         Some(row) => !row.was_taken_at_first(value),
         None => name.ends_with(THROTTLED),
@@ -112,6 +116,9 @@ mod tests {
             ("remote.copy.lag.bytes", "-1", 11),
             ("remote.copy.lag.ms", "0", 11),
             ("log.remote.copy.lag.ms", "0", 11),
+            ("message.downconversion.enable", "true", 17),
+            ("message.format.version", "2.8-IV1", 17),
+            ("message.timestamp.difference.max.ms", "0", 17),
         ] {
             assert_eq!(since(name, value), level, "{name}={value}");
         }

@@ -35,6 +35,8 @@ pub struct Row {
     pub at_first: Option<Rule>,
     /// Builds below feature level 11 do not know the name.
     pub needs_level_11: bool,
+    /// Kafka 4 removed it. It is shown only on a topic that sets it, and builds below feature level 17 do not know it.
+    pub is_from_kafka_3: bool,
     /// The brokers' setting accepts numbers below the least one, and treats them as that one.
     pub brokers_take_less: bool,
 }
@@ -97,6 +99,7 @@ const fn row(
         is_unused: false,
         at_first: None,
         needs_level_11: false,
+        is_from_kafka_3: false,
         brokers_take_less: false,
     }
 }
@@ -117,6 +120,11 @@ impl Row {
         self
     }
 
+    const fn kafka_3(mut self) -> Self {
+        self.is_from_kafka_3 = true;
+        self
+    }
+
     const fn at_first(mut self, rule: Rule) -> Self {
         self.at_first = Some(rule);
         self
@@ -128,6 +136,11 @@ pub const SINGLE_COPY: &str = "logd.single.copy.enable";
 
 pub const TIERED: &str = "remote.storage.enable";
 pub const BACKUP: &str = "logd.backup.enable";
+
+/// Kafka 3's limit for both directions, and the two settings whose default it is.
+pub const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+pub const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
+pub const TIMESTAMP_BEFORE: &str = "message.timestamp.before.max.ms";
 
 const FLAG: Rule = Rule::Word(&["true", "false"]);
 const COPY_LAG: &str = "remote.upload_interval_ms and remote.object_bytes decide when to upload";
@@ -318,7 +331,27 @@ pub const TABLE: &[Row] = &[
     )
     .at_first(Rule::Int(1, 48 << 20)),
     row(
-        "message.timestamp.after.max.ms",
+        "message.downconversion.enable",
+        "",
+        Kind::Boolean,
+        "true",
+        FLAG,
+        "from Kafka 3; records are never converted to an older format",
+    )
+    .unused()
+    .kafka_3(),
+    row(
+        "message.format.version",
+        "",
+        Kind::String,
+        "3.0-IV1",
+        Rule::KafkaVersion,
+        "from Kafka 3; records always have message format 2",
+    )
+    .unused()
+    .kafka_3(),
+    row(
+        TIMESTAMP_AFTER,
         "log.message.timestamp.after.max.ms",
         Kind::Long,
         "3600000",
@@ -326,13 +359,23 @@ pub const TABLE: &[Row] = &[
         "how far a record's timestamp may be ahead of the broker's clock",
     ),
     row(
-        "message.timestamp.before.max.ms",
+        TIMESTAMP_BEFORE,
         "log.message.timestamp.before.max.ms",
         Kind::Long,
         FOREVER,
         Rule::Int(0, i64::MAX),
         "how far a record's timestamp may be behind the broker's clock",
     ),
+    row(
+        TIMESTAMP_DIFFERENCE,
+        "",
+        Kind::Long,
+        FOREVER,
+        Rule::Int(0, i64::MAX),
+        "from Kafka 3; if set, the topic's default for message.timestamp.after.max.ms and \
+         message.timestamp.before.max.ms",
+    )
+    .kafka_3(),
     row(
         "message.timestamp.type",
         "log.message.timestamp.type",
@@ -493,12 +536,6 @@ pub const TABLE: &[Row] = &[
     .at_first(Rule::Word(&["false"])),
 ];
 
-/// Names that Kafka had once, and what to use instead.
-const FORMER: &[(&str, &str)] = &[(
-    "message.timestamp.difference.max.ms",
-    "message.timestamp.before.max.ms",
-)];
-
 pub fn find(name: &str) -> Option<&'static Row> {
     TABLE
         .binary_search_by(|row| row.name.cmp(name))
@@ -508,9 +545,6 @@ pub fn find(name: &str) -> Option<&'static Row> {
 
 /// The name that was probably meant.
 pub fn nearest(name: &str) -> Option<&'static str> {
-    if let Some((_, now)) = FORMER.iter().find(|(former, _)| *former == name) {
-        return Some(now);
-    }
     let likeness = |row: &&Row| strsim::jaro_winkler(row.name, name);
     let best = TABLE
         .iter()

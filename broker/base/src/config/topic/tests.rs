@@ -96,13 +96,31 @@ fn unknown_names_are_refused_with_the_nearest_known_one() {
     );
     let error = parse(&[("colour", "blue")]).unwrap_err();
     assert_eq!(error.to_string(), "Unknown topic config name: colour");
-    let error = parse(&[("message.timestamp.difference.max.ms", "1")]).unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("message.timestamp.before.max.ms"),
-        "{error}"
-    );
+}
+
+#[test]
+fn kafka_3s_timestamp_limit_is_the_default_of_its_successors() {
+    let limits = |config: &TopicConfig| (config.timestamp_min(100), config.timestamp_max(100));
+    let config = parse(&[(TIMESTAMP_DIFFERENCE, "10")]).unwrap();
+    assert_eq!(limits(&config), (90, 110));
+    let described = config.described();
+    let after = described.iter().find(|d| d.name == TIMESTAMP_AFTER);
+    let after = after.map(|d| (d.value(), d.source()));
+    assert_eq!(after, Some(("10", Source::Default)));
+    let config = parse(&[(TIMESTAMP_DIFFERENCE, "10"), (TIMESTAMP_BEFORE, "20")]).unwrap();
+    assert_eq!(limits(&config), (80, 110));
+}
+
+#[test]
+fn kafka_3s_settings_are_checked_and_shown_only_where_they_are_set() {
+    const NAME: &str = "message.format.version";
+    for version in ["0.10.2", "0.11.0-IV2", "2.8", "2.8.1", "3.0-IV1"] {
+        assert_eq!(values(&parse(&[(NAME, version)]).unwrap())[NAME], version);
+    }
+    for wrong in ["", "1", "2.", "two.eight", "3.0-IV", "3.0-1"] {
+        assert!(parse(&[(NAME, wrong)]).is_err(), "{wrong}");
+    }
+    assert!(!values(&TopicConfig::default()).contains_key(NAME));
 }
 
 #[test]
