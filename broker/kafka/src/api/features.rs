@@ -25,8 +25,12 @@ const NAME: &str = "logd.level";
 /// Producers get a new epoch with each transaction, and add partitions by writing to them (KIP-890).
 const TRANSACTION_VERSION: &str = "transaction.version";
 
+/// Tools such as Kafbat UI read Kafka's release from it, and offer less if it is missing. Level 30 is 4.3-IV0.
+const METADATA_VERSION: &str = "metadata.version";
+
 /// Kafka's features: each has one version, from a feature level on.
-const KAFKA_FEATURES: [(&str, i16, FeatureLevel); 3] = [
+const KAFKA_FEATURES: [(&str, i16, FeatureLevel); 4] = [
+    (METADATA_VERSION, 30, FeatureLevel::METADATA_VERSION),
     (TRANSACTION_VERSION, 2, FeatureLevel::TRANSACTIONS),
     ("group.version", 1, FeatureLevel::CONSUMER_PROTOCOL),
     ("share.version", 2, FeatureLevel::SHARE_GROUPS),
@@ -66,12 +70,17 @@ pub(super) fn announce(view: &ClusterState, version: i16, response: &mut ApiVers
         .into_iter()
         .filter(|(.., since)| *since <= view.features)
     {
-        if version >= LEVEL_0_SINCE {
+        // Kafka has no metadata.version 0.
+        let min_version = match name {
+            METADATA_VERSION => finalized,
+            _ => 0,
+        };
+        if min_version > 0 || version >= LEVEL_0_SINCE {
             response
                 .supported_features
                 .push(message!(SupportedFeatureKey {
                     name: name.into(),
-                    min_version: 0,
+                    min_version,
                     max_version: finalized
                 }));
         }
@@ -231,8 +240,30 @@ mod tests {
         view.features = FeatureLevel::TRANSACTIONS;
         assert_eq!(decide(&view, &wanted(TRANSACTION_VERSION, 2)), Ok(None));
         assert!(decide(&view, &wanted(TRANSACTION_VERSION, 1)).is_err());
-        let (_, why) = decide(&view, &wanted("metadata.version", 4)).unwrap_err();
+        let (_, why) = decide(&view, &wanted("kraft.version", 1)).unwrap_err();
         assert!(why.contains("logd.level"), "{why}");
+    }
+
+    #[test]
+    fn the_metadata_version_is_announced_once_every_broker_does_so_and_cannot_be_changed() {
+        let announced = |view: &ClusterState| {
+            let mut response = ApiVersionsResponse::default();
+            announce(view, 3, &mut response);
+            let supported = response.supported_features.iter();
+            let supported = supported.map(|f| (&f.name, f.min_version, f.max_version));
+            let finalized = response.finalized_features.iter();
+            let finalized = finalized.map(|f| (&f.name, f.min_version_level, f.max_version_level));
+            let all = supported.chain(finalized);
+            let ranges = all.filter(|(name, ..)| name.as_str() == METADATA_VERSION);
+            Vec::from_iter(ranges.map(|(_, min, max)| (min, max)))
+        };
+        let mut view = ClusterState::default();
+        view.features = FeatureLevel::new(16);
+        assert_eq!(announced(&view), []);
+        view.features = FeatureLevel::METADATA_VERSION;
+        assert_eq!(announced(&view), [(30, 30); 2]);
+        let is_accepted = |level| decide(&view, &wanted(METADATA_VERSION, level)).is_ok();
+        assert_eq!([29, 30, 31].map(is_accepted), [false, true, false]);
     }
 
     #[test]
