@@ -37,6 +37,7 @@ mod fetch_traps;
 mod group_configs;
 mod group_lag;
 mod in_sync_replicas;
+mod kafka_3;
 mod kafka_settings;
 mod kafkas_answers;
 mod key_value_service;

@@ -194,7 +194,7 @@ impl EncodeBody for FetchResponse {
 }
 
 macro_rules! apis {
-    ($(#[$attribute:meta])* $($api:ident = $key:literal, serves $min:literal..=$max:literal,
+    ($(#[$attribute:meta])* [$(and $legacy:ident)?] $($api:ident = $key:literal, serves $min:literal..=$max:literal,
        flexible from $flexible:literal, $request:ident => $response:ident;)+) => {
         /// An API we serve.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -224,11 +224,19 @@ macro_rules! apis {
                 }
             }
 
-            /// The versions we decode and encode.
+            /// The versions that the generated messages have, so that a client can use them too.
             pub const fn versions(self) -> RangeInclusive<i16> {
                 match self {
                     $(ApiKey::$api => $min..=$max,)+
                 }
+            }
+
+            /// The versions that a broker decodes and answers: those above, and in [`crate::api::served`] some that Kafka 4 removed.
+            pub const fn accepted(self) -> RangeInclusive<i16> {
+                $(if let Some(oldest) = $legacy::oldest(self) {
+                    return oldest..=*self.versions().end();
+                })?
+                self.versions()
             }
 
             /// Whether a version uses compact lengths and tagged fields.
@@ -254,6 +262,9 @@ macro_rules! apis {
             /// # Errors
             /// When the bytes are not that message; Kafka then closes the connection.
             pub fn decode(api: ApiKey, version: i16, body: Bytes) -> Result<Request, DecodeError> {
+                $(if $legacy::covers(api, version) {
+                    return $legacy::decode(api, version, body);
+                })?
                 match api {
                     $(ApiKey::$api =>
                         <$request as DecodeBody>::decode_body(body, version).map(Request::$api),)+
@@ -290,7 +301,10 @@ macro_rules! apis {
                 }
             }
 
-            fn put(self, out: &mut Gather, version: i16) -> Result<(), EncodeError> {
+            pub(crate) fn put(self, out: &mut Gather, version: i16) -> Result<(), EncodeError> {
+                $(if $legacy::covers(self.api(), version) {
+                    return $legacy::encode(self, out, version);
+                })?
                 match self {
                     $(Response::$api(response) => response.encode_body(out, version),)+
                 }
@@ -314,7 +328,7 @@ macro_rules! apis {
             pub fn advertised(self) -> RangeInclusive<i16> {
                 match self {
                     ApiKey::Produce => 0..=*self.versions().end(),
-                    _ => self.versions(),
+                    _ => self.accepted(),
                 }
             }
 
@@ -509,14 +523,15 @@ mod tests {
 }
 
 /// The APIs of release 7423c59, followed by the rows that the caller adds. The ranges are Kafka 4's, where DeleteTopics and
-/// others have lost their oldest versions. The caller names the newest version of the APIs that have grown since: a program
-/// that negotiates with the released table must not get a version whose fields it does not fill.
+/// others have lost their oldest versions; the caller may name a module that adds them. It also names the newest version of
+/// the APIs that have grown since: a program that negotiates with the released table must not get a version whose fields it
+/// does not fill.
 macro_rules! released_apis_and {
-    ($(#[$attribute:meta])*
+    ($(#[$attribute:meta])* [$(and $legacy:ident)?]
      ApiVersions to $api_versions:literal, TxnOffsetCommit to $txn_offset_commit:literal, DeleteGroups to $delete_groups:literal,
      { $($added:tt)* }) => {
         apis! {
-            $(#[$attribute])*
+            $(#[$attribute])* [$(and $legacy)?]
             Produce = 0, serves 3..=13, flexible from 9, ProduceRequest => ProduceResponse;
             Fetch = 1, serves 4..=18, flexible from 12, FetchRequest => FetchResponse;
             ListOffsets = 2, serves 1..=11, flexible from 6, ListOffsetsRequest => ListOffsetsResponse;
@@ -609,6 +624,7 @@ macro_rules! released_apis_and {
     };
 }
 
-released_apis_and!(ApiVersions to 4, TxnOffsetCommit to 5, DeleteGroups to 2, {});
+released_apis_and!([] ApiVersions to 4, TxnOffsetCommit to 5, DeleteGroups to 2, {});
 
+mod legacy;
 pub mod served;

@@ -141,7 +141,7 @@ macro_rules! request_header {
             let Some(api) = ApiKey::from_code(key) else {
                 return Err(HeaderError::UnknownApi { key, version });
             };
-            if !api.versions().contains(&version) {
+            if !api.accepted().contains(&version) {
                 return Err(HeaderError::UnsupportedVersion {
                     api,
                     version,

@@ -337,6 +337,10 @@ impl Gather {
         Some(chunks)
     }
 
+    pub(crate) fn i8(&mut self, value: i8) {
+        self.own.put_i8(value);
+    }
+
     pub(crate) fn i16(&mut self, value: i16) {
         self.own.put_i16(value);
     }

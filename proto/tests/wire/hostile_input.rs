@@ -40,8 +40,10 @@ const GROWTH_MAX: usize = 100;
 fn throw_at_every_decoder(body: &Bytes) {
     macro_rules! visit {
         ($api:ident, $request:ident, $response:ident, $ours:ident) => {
-            for version in ApiKey::$api.versions() {
+            for version in ApiKey::$api.accepted() {
                 let _refused_or_not = Request::decode(ApiKey::$api, version, body.clone());
+            }
+            for version in ApiKey::$api.versions() {
                 throw_at::<messages::$request>(body, version);
                 let answer = decode_response::<messages::$request>(body.clone(), version);
                 if let Ok((_, response)) = answer {
@@ -143,12 +145,13 @@ fn four_bytes_that_announce_a_billion_entries_are_an_error() {
 fn a_request_without_records_may_not_be_as_long_as_one_with() {
     let body = Bytes::from(vec![0; CONTROL_BYTES_MAX + 1]);
     for &api in ApiKey::ALL.iter().filter(|&&api| api != ApiKey::Produce) {
-        let version = *api.versions().end();
-        let refused = Request::decode(api, version, body.clone());
-        assert!(
-            matches!(refused, Err(DecodeError::TooLarge { .. })),
-            "{api:?}"
-        );
+        for version in api.accepted() {
+            let refused = Request::decode(api, version, body.clone());
+            assert!(
+                matches!(refused, Err(DecodeError::TooLarge { .. })),
+                "{api:?} {version}"
+            );
+        }
     }
 }
 

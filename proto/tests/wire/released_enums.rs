@@ -22,6 +22,15 @@ fn later_versions_are_only_in_the_served_table() {
 }
 
 #[test]
+fn only_the_broker_has_the_eleven_versions_that_kafka_4_removed() {
+    let added = |api: &served::ApiKey| api.versions().start() - api.accepted().start();
+    assert_eq!(served::ApiKey::ALL.iter().map(added).sum::<i16>(), 11);
+    assert_eq!(served::ApiKey::ListOffsets.advertised(), 0..=11);
+    assert_eq!(served::ApiKey::ListOffsets.versions(), 1..=11);
+    assert_eq!(api::ApiKey::ListOffsets.advertised(), 1..=11);
+}
+
+#[test]
 fn later_peer_messages_are_unknown_to_the_released_envelope() {
     let as_released = |body| {
         let bytes = peer::Envelope {

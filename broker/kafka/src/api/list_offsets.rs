@@ -53,7 +53,10 @@ pub async fn answer(
     context: Context,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
-    let twice = repeated_partitions(&request);
+    let twice = match context.version {
+        0 => HashSet::new(),
+        _ => repeated_partitions(&request),
+    };
     let committed_only = request.isolation_level == READ_COMMITTED;
     let mut shown = services.question(&context, Operation::Describe, Kind::Topic);
     // The results in the request's order, and the positions of those that may have to wait.
@@ -272,7 +275,11 @@ async fn look_up(
     let found = found.map_err(code)?;
     // Who reads only what is decided would not get there yet.
     let found = found.filter(|at| !committed_only || at.offset < offsets.last_stable);
-    Ok(found.unwrap_or(NOTHING))
+    Ok(found.unwrap_or_else(|| match context.version {
+        // Version 0 asks where the log was at that time, and its clients take a missing offset for an error.
+        0 => end_of(partition, committed_only, leader_epoch),
+        _ => NOTHING,
+    }))
 }
 
 /// An offset with the epoch in which it was written. Clients order positions by epoch first, so a later one would hide

@@ -5,7 +5,7 @@ use crate::StrBytes;
 use crate::frame::request_header;
 use crate::wire::Reader;
 
-released_apis_and!(#[non_exhaustive] ApiVersions to 5, TxnOffsetCommit to 6, DeleteGroups to 3, {
+released_apis_and!(#[non_exhaustive] [and legacy] ApiVersions to 5, TxnOffsetCommit to 6, DeleteGroups to 3, {
     AlterReplicaLogDirs = 34, serves 1..=2, flexible from 2,
         AlterReplicaLogDirsRequest => AlterReplicaLogDirsResponse;
     ConsumerGroupHeartbeat = 68, serves 0..=1, flexible from 0,
