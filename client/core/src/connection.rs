@@ -167,6 +167,12 @@ impl Connection {
         Err(self.unsupported("ApiVersions"))
     }
 
+    /// Whether the broker advertises a version, which this client need not know.
+    pub fn advertises(&self, api: ApiKey, version: i16) -> bool {
+        let theirs = self.versions.get(&api.code());
+        theirs.is_some_and(|theirs| theirs.contains(&version))
+    }
+
     /// The highest version of an API that both sides speak, not above `cap`.
     pub fn version(&self, api: ApiKey, cap: i16) -> Result<i16, RequestError> {
         let announced = self.versions.get(&api.code());

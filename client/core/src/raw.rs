@@ -175,6 +175,11 @@ impl RawConnection {
             .is_ok_and(|common| common == version)
     }
 
+    /// Whether the broker advertises this version, even if this client cannot send it.
+    pub fn advertises(&self, api: ApiKey, version: i16) -> bool {
+        self.connection.advertises(api, version)
+    }
+
     /// Like [`call`](Self::call), but returns once the request is queued, so that requests can be pipelined in order.
     ///
     /// # Errors

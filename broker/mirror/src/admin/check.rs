@@ -70,6 +70,9 @@ pub async fn check(
             .extend(why.map(|why| finding(false, format!("group {}", group.listing.id), why)));
     }
     Box::pin(check_security(&source, &mut response.findings)).await;
+    response
+        .findings
+        .extend(Box::pin(check_old_clients(&source)).await);
     response.findings.push(unexamined_kinds());
     // The link may exist already. Name conflicts were examined above, with the new patterns.
     for obstacle in status.links.iter().flat_map(link_obstacles) {
@@ -84,6 +87,31 @@ pub async fn check(
         }
     }
     Ok(response)
+}
+
+/// Names what works on a source before Kafka 4, and not here.
+async fn check_old_clients(source: &Source) -> Vec<Finding> {
+    const SUBJECT: &str = "old clients";
+    const VERSIONS: &str = "the source serves Produce 0-2, Fetch 0-3, OffsetCommit 0 and OffsetFetch 0, which logd does not: \
+        upgrade the clients that use them. From Kafka 3.7, the metric DeprecatedRequestsPerSec shows them";
+    const OFFSETS_TOPIC: &str = "programs that read __consumer_offsets must understand value version 4, as Burrow does from 1.9.5";
+    let is_old = async {
+        let mut last = Err(MirrorError::missing());
+        for broker in source.client.admin().describe_cluster().await?.brokers {
+            last = source.open(broker.id).await;
+            if last.is_ok() {
+                break;
+            }
+        }
+        last.map(|connection| connection.serves_old_clients())
+    };
+    match is_old.await {
+        Ok(true) => [VERSIONS, OFFSETS_TOPIC]
+            .map(|why| finding(false, SUBJECT, why))
+            .into(),
+        Ok(false) => Vec::new(),
+        Err(error) => vec![finding(false, SUBJECT, format!("not examined: {error}"))],
+    }
 }
 
 /// Names what a link leaves behind, and this check does not look for on the source.

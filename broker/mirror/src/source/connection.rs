@@ -138,6 +138,11 @@ impl SourceConnection {
         }
     }
 
+    /// Whether the broker serves the request versions that Kafka 4 removed.
+    pub fn serves_old_clients(&self) -> bool {
+        self.connection.advertises(ApiKey::Fetch, 0)
+    }
+
     fn fetch_version(&self, has_ids: bool) -> i16 {
         match has_ids && self.connection.supports(ApiKey::Fetch, FETCH_BY_ID) {
             true => FETCH_BY_ID,
