@@ -32,6 +32,7 @@ mod restart;
 mod security_report;
 mod seeds;
 mod services;
+mod shared_addresses;
 mod start;
 mod startup_topics;
 mod storage_monitor;

@@ -72,6 +72,7 @@ pub(super) fn services(
         throttles: Throttles::default(),
         settings: member.settings.clone(),
         identity: identity(&member.config, member.cluster.node_id(), bound),
+        pending_topics: Default::default(),
         now_ms: super::now_ms,
         stopping,
     })

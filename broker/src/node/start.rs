@@ -12,7 +12,7 @@ use super::security_report::security_reporter;
 use super::services::OptionalServices;
 use super::{
     Node, StartError, authentication, background, gauges, kafka, load_sampler, resources,
-    spawn_storage_tasks, wiring,
+    shared_addresses, spawn_storage_tasks, startup_topics, wiring,
 };
 use crate::admin::{Health, Phase};
 use crate::config::start::Config;
@@ -54,6 +54,8 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     // Request handling, by the dynamic configuration.
     let stopping = watch::channel(false).0;
     let api = kafka::services(&member, &coordinators, &ports.bound, stopping.subscribe());
+    *api.pending_topics.lock() =
+        startup_topics::names(&member.config, &member.cluster, declared.as_ref());
     let current = &member.settings.snapshot().config;
     for (bound, listener) in ports.bound.listeners_mut().zip(current.listeners()) {
         bound.terms = listener.terms.clone();
@@ -86,7 +88,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     tasks.spawn_critical("share-groups", coordinators.share.clone().run());
     ports.operator.set_serving_clients();
     let mut server = SocketServer::new(limits);
-    logd_kafka::server::serve(&mut server, ports.kafka, &listeners, api)
+    logd_kafka::server::serve(&mut server, ports.kafka, &listeners, api.clone())
         .map_err(ServiceError::from)?;
     services.start(StartContext {
         broker: &broker,
@@ -110,7 +112,14 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         let seeds = (member.config.node.seeds.as_slice(), rpc_address.as_str());
         resources::apply_once(file, &member.cluster, &internal, seeds, &mut tasks).await;
     }
-    super::startup_topics::create(&member.config, &member.cluster, &internal, &mut tasks).await;
+    startup_topics::create(&member.config, &member.cluster, &internal, &mut tasks).await;
+    // A topic that is still missing may never be created as declared, and its clients must not wait for ever.
+    api.0.pending_topics.lock().clear();
+    tasks.spawn(
+        "shared-addresses",
+        &member.cluster,
+        shared_addresses::warn_of_conflicts,
+    );
 
     let state = (member.cluster.clone(), health.clone());
     tasks.spawn("in-sync-probe", &state, |(cluster, health)| {

@@ -5,7 +5,9 @@ use crate::config::start::{Config, StartupTopic};
 use crate::internal::{InternalCaller, InternalClients};
 use crate::tasks::TaskSupervisor;
 use logd_client_core::{Admin, NewTopic};
+use logd_client_tools::resources::Resources;
 use logd_proto::ErrorCode;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -19,6 +21,20 @@ const SERVICE: &str = "startup-topics";
 const READINESS_DELAY_MAX: Duration = Duration::from_secs(30);
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The topics that this start may create: those of `resources.create_topics`, and of a `resources.file` that is not applied yet.
+pub(super) fn names(
+    config: &Config,
+    cluster: &Cluster,
+    file: Option<&Resources>,
+) -> BTreeSet<String> {
+    let file = file.filter(|_| !cluster.view().resources_applied);
+    let declared = file.iter().flat_map(|file| file.topics.iter().flatten());
+    let listed = config.resources.create_topics.iter().map(|t| &t.name);
+    let mut names = BTreeSet::new();
+    names.extend(listed.chain(declared.map(|t| &t.value.name)).cloned());
+    names
+}
 
 /// Creates the topics in the background, and waits a limited time for that.
 pub(super) async fn create(
@@ -36,12 +52,12 @@ pub(super) async fn create(
         let admin = client.client_id(SERVICE).build().admin();
         let (name, replicas) = (&topic.name, usize::from(topic.replicas.unsigned_abs()));
         let (running, finished) = oneshot::channel::<()>();
-        let (topic, mut metadata) = (topic.clone(), cluster.watch());
+        let (topic, cluster, mut metadata) = (topic.clone(), cluster.clone(), cluster.watch());
         tasks.spawn_once("startup-topics", async move {
             let _running = running;
             let has_brokers = metadata.wait_for(|state| state.brokers.len() >= replicas);
             if has_brokers.await.is_ok() {
-                Box::pin(create_one(&admin, &topic)).await;
+                Box::pin(create_one(&admin, &cluster, &topic)).await;
             }
         });
         // An orchestrator may start the next broker only after this one is ready.
@@ -53,17 +69,17 @@ pub(super) async fn create(
     }
 }
 
-async fn create_one(admin: &Admin, topic: &StartupTopic) {
+async fn create_one(admin: &Admin, cluster: &Cluster, topic: &StartupTopic) {
     let name = &topic.name;
     let mut request = NewTopic::new(name)
         .partitions(topic.partitions)
         .replicas(topic.replicas);
-    if let Some(policy) = &topic.cleanup_policy {
-        request = request.config("cleanup.policy", policy);
+    for (key, value) in &topic.config {
+        request = request.config(key, value);
     }
     while let Err(why) = admin.create_topic(&request).await {
         match why.kafka_code() {
-            Some(ErrorCode::TopicAlreadyExists) => return,
+            Some(ErrorCode::TopicAlreadyExists) => return warn_if_different(cluster, topic).await,
             // A registered broker may not be running yet.
             Some(code) if code != ErrorCode::InvalidReplicationFactor && !code.is_retriable() => {
                 return error!("resources.create_topics: {name} cannot be created: {why}");
@@ -71,5 +87,24 @@ async fn create_one(admin: &Admin, topic: &StartupTopic) {
             _ => warn!("resources.create_topics: {name} is not created yet: {why}"),
         }
         sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// For a topic that someone else has created since the start: a broker with the same entry, or a client.
+async fn warn_if_different(cluster: &Cluster, declared: &StartupTopic) {
+    cluster.metadata.catch_up().await;
+    let (name, view) = (&declared.name, cluster.view());
+    let Some(topic) = view.topic(name) else {
+        return;
+    };
+    let has = |(key, value)| topic.overrides.get(key) == Some(value);
+    let is_as_declared = topic.partitions.len() == declared.partitions as usize
+        && topic.replicas(0).len() == declared.replicas as usize
+        && declared.config.iter().all(has);
+    if !is_as_declared {
+        warn!(
+            "resources.create_topics: a client has created {name} first, with other settings; change or delete it with \
+             `logctl topic`"
+        );
     }
 }

@@ -156,3 +156,21 @@ async fn a_secured_cluster_advertises_the_ipv6_addresses_of_its_certificates() {
     let client = client.retry(RetryPolicy::until(PATIENCE)).build();
     wait_until_advertised(&client, &places).await;
 }
+
+#[test]
+fn brokers_warn_if_they_advertise_the_same_address() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let log = folder.path().join("log").display().to_string();
+    let places = [(); 2].map(|()| free_addresses());
+    let seeds = places.map(|place| place[2].to_string()).join(",");
+    let shared = places[0][0].to_string();
+    let settings = [
+        ("LOGD_KAFKA__ADVERTISE", &shared),
+        (crate::common::LOG, &log),
+    ];
+    let _brokers = places.map(|at| Broker::spawn_with(at, &seeds, &settings));
+    until("both brokers warn", || {
+        let logged = std::fs::read_to_string(&log).unwrap_or_default();
+        logged.matches(&format!("also advertises {shared}")).count() == 2
+    });
+}

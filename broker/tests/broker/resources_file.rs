@@ -1,8 +1,10 @@
 //! `resources.file` is applied once per cluster, also across crashes; `resources.create_topics` at every start.
 
-use crate::common::requests::described;
+use crate::common::requests::{ask, described};
 use crate::common::{Broker, LOG, PATIENCE, free_addresses, until, until_seen};
 use logd_client::{Admin, Client};
+use logd_proto::message;
+use logd_proto::messages::{MetadataRequest, metadata_request::MetadataRequestTopic};
 use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Instant;
@@ -219,5 +221,40 @@ async fn kafka_create_topics_adds_missing_topics_and_changes_no_others() {
             .configs;
         let policy = configs.iter().find(|c| c.name.as_str() == "cleanup.policy");
         assert_eq!(policy.unwrap().value.as_deref(), Some(expected));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_waits_for_the_port_does_not_auto_create_a_declared_topic() {
+    let fixture = Fixture::new("topics = [{ name = 'in-file', partitions = 2 }]");
+    let mut settings = fixture.environment();
+    let listed = "first:1:1:,listed:3:1:compact --config=segment.ms=5000,wide:4:3";
+    settings.push(("LOGD_COMPAT__KAFKA_ENVIRONMENT", "true".into()));
+    settings.push(("KAFKA_CREATE_TOPICS", listed.into()));
+    let broker = Broker::spawn_with(free_addresses(), "", &settings);
+    broker.wait();
+    let topic = |name: &str| {
+        message!(MetadataRequestTopic {
+            name: Some(name.into())
+        })
+    };
+    let request = message!(MetadataRequest {
+        topics: Some(["in-file", "listed", "wide"].map(topic).into()),
+        allow_auto_topic_creation: true
+    });
+    let partitions = async || {
+        let mut topics = ask(&mut broker.connect().await, &request, 4).await.topics;
+        topics.sort_by_key(|topic| topic.name.as_deref().map(str::to_owned));
+        Vec::from_iter(topics.iter().map(|topic| topic.partitions.len()))
+    };
+    let found = until_seen("the topics", partitions, |found| !found.contains(&0)).await;
+    // One broker cannot create `wide` as declared, so its clients get the defaults, as on Kafka.
+    assert_eq!(found, [2, 3, 1]);
+    let configs = described(&mut broker.connect().await, 2, "listed")
+        .await
+        .configs;
+    for (name, value) in [("cleanup.policy", "compact"), ("segment.ms", "5000")] {
+        let config = configs.iter().find(|config| config.name.as_str() == name);
+        assert_eq!(config.and_then(|c| c.value.as_deref()), Some(value));
     }
 }

@@ -220,6 +220,9 @@ fn one(lookup: &LeaderLookup<'_>, context: &Context, named: Named, allow_create:
     }
     let enough = [Resource::CLUSTER, Resource::topic(&name)].map(|r| (Operation::Create, r));
     match services.may_by_any(context, &enough) {
+        true if services.pending_topics.lock().contains(name.as_str()) => {
+            refused(name, ErrorCode::LeaderNotAvailable)
+        }
         true => Found::Missing(name),
         false => refused(name, ErrorCode::TopicAuthorizationFailed),
     }

@@ -172,6 +172,8 @@ pub struct Services {
     /// The settings that requests depend on, read anew for each request.
     pub settings: DynamicConfig,
     pub identity: Identity,
+    /// Declared topics that the starting broker is about to create. A client must not auto-create them with other settings.
+    pub pending_topics: parking_lot::Mutex<BTreeSet<String>>,
     /// Milliseconds since the epoch.
     pub now_ms: fn() -> i64,
     /// Turns true when the broker stops. Parked requests are then answered at once.
