@@ -29,6 +29,22 @@ const IMAGE_LOG_DIRS: [&str; 2] = ["/var/lib/kafka/data", "/bitnami/kafka/data"]
 const REMOTE_STORAGE: &str = "remote.log.storage.system.enable";
 const TRANSACTIONS_FACTOR: &str = "transaction.state.log.replication.factor";
 
+/// Each with logd's key. The first is for users' topics, and the others for internal ones.
+const REPLICATION_FACTORS: [(&str, &str); 3] = [
+    (
+        "default.replication.factor",
+        "topics.default_replication_factor",
+    ),
+    (
+        "offsets.topic.replication.factor",
+        "topics.offsets_replication_factor",
+    ),
+    (
+        TRANSACTIONS_FACTOR,
+        "topics.transactions_replication_factor",
+    ),
+];
+
 /// Kafka's default replication factor of `__consumer_offsets` and `__transaction_state`.
 const KAFKA_INTERNAL_FACTOR: i64 = 3;
 
@@ -207,6 +223,7 @@ pub(super) fn translate(t: &mut Translator<'_>) {
     }
     data_dir(t);
     replication(t);
+    warn_of_two_replicas(t);
     create_topics(t);
     for property in t.properties.unused() {
         translate_one(t, &property);
@@ -395,20 +412,32 @@ fn replication(t: &mut Translator<'_>) {
     let Some(source) = t.properties.peek("default.replication.factor") else {
         return;
     };
-    for (name, key) in [
-        (
-            "offsets.topic.replication.factor",
-            "topics.offsets_replication_factor",
-        ),
-        (
-            TRANSACTIONS_FACTOR,
-            "topics.transactions_replication_factor",
-        ),
-    ] {
+    let [_, internal @ ..] = REPLICATION_FACTORS;
+    for (name, key) in internal {
         if t.properties.peek(name).is_none() {
             t.imply(key, KAFKA_INTERNAL_FACTOR, &source.origin);
         }
     }
+}
+
+/// In Kafka, a partition with two replicas stays available while either broker is down. Here a majority is both.
+fn warn_of_two_replicas(t: &mut Translator<'_>) {
+    let labels: Vec<String> = REPLICATION_FACTORS
+        .iter()
+        .filter(|(_, key)| !t.native.has(key))
+        .filter_map(|(name, _)| t.properties.peek(name))
+        .filter(|factor| factor.value.parse() == Ok(2))
+        .map(|factor| factor.label())
+        .collect();
+    if labels.is_empty() || t.native.get("topics.single_copy") == Some("true") {
+        return;
+    }
+    t.result.warnings.push(format!(
+        "two replicas in {}: unlike in Kafka, such a partition is offline while either of its brokers is down. Use three \
+         replicas, or set topics.single_copy=true before the topics are created, which lets one replica acknowledge \
+         writes alone (docs/durability.md)",
+        labels.join(", ")
+    ));
 }
 
 /// `KAFKA_CREATE_TOPICS` of the wurstmeister/kafka image. Other images ignore it, so a malformed entry is only a warning.

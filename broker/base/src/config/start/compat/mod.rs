@@ -5,6 +5,7 @@
 //! is ignored is named once. No message contains the value of a property that may be a secret.
 //! The translation is pure: it sees the machine only through [`Host`].
 
+mod advertised_host;
 mod general;
 mod host;
 mod inline;
@@ -41,10 +42,11 @@ pub(super) fn translate(
     if t.has_errors() || t.properties.is_empty() {
         return t.finish();
     }
-    let Some(listeners) = listeners::parse(&mut t) else {
+    let Some(mut listeners) = listeners::parse(&mut t) else {
         return t.finish();
     };
     let rpc = quorum::translate(&mut t, &listeners);
+    advertised_host::translate(&mut t, &mut listeners);
     let mut tables = listeners::tables(&mut t, &listeners);
     tls::translate(&mut t, &listeners.client, &rpc, &mut tables);
     let with_tokens = sasl::translate(&mut t, &listeners.client, &mut tables);

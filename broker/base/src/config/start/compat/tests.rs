@@ -502,3 +502,64 @@ fn kafkas_data_and_volumes_are_never_used() {
     let config = in_image(&["KAFKA_LOG_DIRS=/new"], &data).unwrap();
     assert_eq!(config.node.data_dir, Path::new("/var/lib/logd"));
 }
+
+#[test]
+fn two_replicas_are_a_warning_unless_one_may_continue_alone() {
+    let warns = |blocks: &[&str]| {
+        let warnings = load(&[&[SWITCH], blocks].concat(), &[]).unwrap().warnings;
+        warnings.iter().any(|w| w.contains("topics.single_copy"))
+    };
+    for name in ["DEFAULT", "OFFSETS_TOPIC", "TRANSACTION_STATE_LOG"] {
+        let factor = |replicas| format!("KAFKA_{name}_REPLICATION_FACTOR={replicas}");
+        assert_eq!(
+            [1, 2, 3].map(|n| warns(&[&factor(n)])),
+            [false, true, false]
+        );
+        assert!(!warns(&[&factor(2), "LOGD_TOPICS__SINGLE_COPY=true"]));
+    }
+    let overridden = "KAFKA_DEFAULT_REPLICATION_FACTOR=2
+        LOGD_TOPICS__DEFAULT_REPLICATION_FACTOR=3";
+    assert!(!warns(&[overridden]));
+}
+
+#[test]
+fn the_advertised_host_and_port_of_kafka_2_apply_without_advertised_listeners() {
+    const HOST: &str = "KAFKA_ADVERTISED_HOST_NAME=kafka";
+    const PORT: &str = "KAFKA_ADVERTISED_PORT=29092";
+    const LISTENER: &str = "KAFKA_LISTENERS=PLAINTEXT://:9094";
+    let image = dockerfile_variables();
+    let addresses = |blocks: &[&str]| {
+        let loaded = load(&[&[SWITCH], blocks].concat(), &[])?;
+        assert!(loaded.warnings.iter().all(|w| !w.contains("ADVERTISED")));
+        let listener = loaded.resolve().unwrap().kafka.listeners.remove(0);
+        let (host, port) = listener.advertise.unwrap();
+        Ok::<_, String>(format!("{} {host} {port}", listener.addr))
+    };
+    for (blocks, expected) in [
+        (&[HOST][..], "0.0.0.0:9092 kafka 9092"),
+        (&[HOST, PORT], "0.0.0.0:9092 kafka 29092"),
+        (&[PORT], "0.0.0.0:9092 localhost 29092"),
+        (&[HOST, "KAFKA_PORT=9094"], "0.0.0.0:9094 kafka 9094"),
+        (
+            &["KAFKA_ADVERTISED_HOST_NAME=fd00::1"],
+            "0.0.0.0:9092 fd00::1 9092",
+        ),
+        (&[HOST, PORT, LISTENER], "0.0.0.0:9094 kafka 29092"),
+        (&[HOST, LISTENER], "0.0.0.0:9094 kafka 9092"),
+        (
+            &[HOST, "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://new:9094"],
+            "0.0.0.0:9094 new 9094",
+        ),
+        (&[HOST, "LOGD_KAFKA__ADVERTISE=own:1"], "0.0.0.0:9092 own 1"),
+    ] {
+        let found = addresses(&[&[image.as_str()], blocks].concat());
+        assert_eq!(found.as_deref(), Ok(expected), "{blocks:?}");
+    }
+    let outside_the_image = addresses(&[HOST, "KAFKA_PORT=9094"]);
+    assert_eq!(outside_the_image.unwrap(), "127.0.0.1:9094 kafka 9094");
+    refused(addresses(&["KAFKA_ADVERTISED_PORT=http"]), "a port number");
+    refused(
+        addresses(&["KAFKA_ADVERTISED_HOST_NAME=a:9092"]),
+        "without a port",
+    );
+}
