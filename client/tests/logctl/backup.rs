@@ -332,6 +332,43 @@ fn a_cluster_restore_replaces_declared_resources_but_no_records() {
     run(&broker, "topic restore orders --as copy --dry-run").code(0);
 }
 
+#[test]
+fn a_cluster_restore_replaces_the_empty_topics_of_the_start_and_nothing_else() {
+    let (folder, lost) = backed_up_broker();
+    drop(lost);
+    let broker = broker_at(
+        &folder,
+        &[
+            ("resources.create_topics", "orders:2:1,new:1:1"),
+            ("auth.acls", "on"),
+            ("auth.super_users", "User:ANONYMOUS"),
+        ],
+    );
+    fs::write(folder.path().join("password"), "a long password").expect("a file");
+    let password = folder.path().join("password").display().to_string();
+    for line in [
+        "acl allow User:ann --consume orders",
+        "quota set --of-user ann --produce 1MiB",
+        &format!("user set ann --new-password-file {password}"),
+    ] {
+        run(&broker, line).code(0);
+    }
+    let access = || {
+        ["acl list", "quota list", "user list"].map(|line| run(&broker, line).code(0).out.clone())
+    };
+    let before = access();
+    run(&broker, "cluster restore --timeout 3m").code(0);
+    run(&broker, "consume orders -e").code(0).out("a\nb\nc\n");
+    run(&broker, "topic describe new").code(0);
+    assert_eq!(access(), before);
+
+    let other = broker_at(&folder, &[("resources.create_topics", "orders:1:1")]);
+    run(&other, "topic create unlisted").code(0);
+    run(&other, "cluster restore")
+        .code(1)
+        .says("has or had the topic unlisted");
+}
+
 /// The files in all directories of that name, in the order of their paths.
 fn objects(folder: &Path, directory: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder)

@@ -256,6 +256,14 @@ impl ClusterBackup {
         }
     }
 
+    /// Adds the new cluster's own ACLs and quotas, which a restore with [`ReplacedResources`] would otherwise remove.
+    pub fn keep_access_of(&mut self, own: &ClusterState) {
+        let Self { acls, quotas, .. } = Self::of(own);
+        self.acls.extend(acls);
+        self.quotas.retain(|quota| !own.quotas.has(&quota.entity));
+        self.quotas.extend(quotas);
+    }
+
     /// The new cluster's own settings and passwords win, so that the operator keeps access.
     fn merge_into(mut self, state: &mut ClusterState) {
         self.settings.extend(state.settings.of(None));

@@ -98,7 +98,7 @@ pub struct ClusterBackup {
     pub left_behind: BTreeMap<TopicId, String>,
 }
 
-/// What `resources.file` has put into a new cluster. A restore removes it, with all ACLs and quotas.
+/// What `resources.file` or `resources.create_topics` has put into a new cluster. A restore removes it, with all ACLs and quotas.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplacedResources {
     /// Empty topics, with their highest leader epochs.

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::Status;
 
-/// How long a cluster that has just started may take to check its bucket and to apply `resources.file`.
+/// How long a cluster that has just started may take to check its bucket and to create its declared resources.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A topic of the source, with the catalog of each partition.
@@ -51,12 +51,20 @@ pub async fn begin(
         )));
     }
     context.cluster.metadata.catch_up().await;
-    let (mut view, has_file) = (
-        context.cluster.watch(),
-        context.settings.snapshot().config.resources.file.is_some(),
-    );
-    let started = view
-        .wait_for(|state| state.remote.bucket.is_some() && (state.resources_applied || !has_file));
+    let (mut view, settings) = (context.cluster.watch(), context.settings.snapshot());
+    let resources = &settings.config.resources;
+    let started = view.wait_for(|state| {
+        // The restore of one topic does not wait for these, because it may follow the deletion of one of them.
+        let has_topics = || {
+            resources
+                .create_topics
+                .iter()
+                .all(|t| state.topic(&t.name).is_some())
+        };
+        state.remote.bucket.is_some()
+            && (state.resources_applied || resources.file.is_none())
+            && (!request.topic.is_empty() || has_topics())
+    });
     _ = tokio::time::timeout(STARTUP_TIMEOUT, started).await;
     context
         .probe()
@@ -213,7 +221,16 @@ impl Planner<'_> {
         let topics = topics.buffered(CONCURRENT_LOOKUPS).try_collect().await?;
         let chosen = self.choose_catalogs(&source, topics).await?;
         // Again, because reading the bucket can take minutes.
-        let replaces = check_new_cluster(context).await?;
+        let mut replaces = check_new_cluster(context).await?;
+        let has_file = context.settings.snapshot().config.resources.file.is_some();
+        if let Some(replaced) = replaces.as_mut().filter(|_| !has_file) {
+            // A topic of `resources.create_topics` that the backup lacks stays, because the next start would create it anyway.
+            let own = context.cluster.view();
+            replaced.topics.retain(|(id, _)| {
+                let name = own.topic_by_id(&id.0).map(|topic| &topic.name);
+                chosen.iter().any(|(topic, _)| Some(&topic.name) == name)
+            });
+        }
         self.add_topics(&source, chosen, &replaces.clone().unwrap_or_default())?;
 
         let state = &source.state;
@@ -225,7 +242,7 @@ impl Planner<'_> {
         if !state.acls.is_empty() && context.settings.snapshot().config.auth.acls != Acls::On {
             self.warn("the backup has ACLs, but this cluster does not enforce them: every client can read the restored records until auth.acls=on".into());
         }
-        if let Some(replaced) = &replaces {
+        if let Some(replaced) = replaces.as_ref().filter(|_| has_file) {
             let own = context.cluster.view();
             let kept: Vec<_> = own
                 .users
@@ -240,7 +257,7 @@ impl Planner<'_> {
         }
         // Before the restore, so that no crash leaves the restored cluster open to the file.
         if !self.request.dry_run
-            && (state.resources_applied || replaces.is_some())
+            && (state.resources_applied || has_file)
             && !context.cluster.view().resources_applied
         {
             let recorded = context
@@ -250,10 +267,14 @@ impl Planner<'_> {
                 .await;
             recorded.map_err(|error| Status::unavailable(format!("the controller: {error}")))?;
         }
+        let mut backup = ClusterBackup::of(state);
+        if replaces.is_some() && !has_file {
+            backup.keep_access_of(&context.cluster.view());
+        }
         Ok(ClusterBackup {
             replaces,
             left_behind,
-            ..ClusterBackup::of(state)
+            ..backup
         })
     }
 

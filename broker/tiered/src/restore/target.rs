@@ -1,4 +1,4 @@
-//! Checks that a cluster restore finds a new cluster, with at most what `resources.file` has created.
+//! Checks that a cluster restore finds a new cluster, with at most what `resources.file` and `resources.create_topics` have created.
 
 use super::source::cluster_topics;
 use crate::context::TieredContext;
@@ -12,7 +12,8 @@ use tonic::Status;
 fn in_use(topic: &str) -> Status {
     Status::already_exists(format!(
         "a cluster can only be restored into a new one, and this one has or had the topic {topic}. Start with empty data \
-         directories and keep clients away, or restore single topics"
+         directories and keep clients away, or restore single topics. A restore replaces only empty topics from this \
+         broker's resources.file or resources.create_topics (KAFKA_CREATE_TOPICS)"
     ))
 }
 
@@ -21,22 +22,21 @@ pub async fn check_new_cluster(
     context: &TieredContext,
 ) -> Result<Option<ReplacedResources>, Status> {
     let (view, settings) = (context.cluster.view(), context.settings.snapshot());
-    let (topics, is_declared) = (
-        cluster_topics(&view),
-        settings.config.resources.file.is_some(),
-    );
+    let (topics, resources) = (cluster_topics(&view), &settings.config.resources);
+    let has_file = resources.file.is_some();
     let used = topics.iter().find(|definition| {
         let topic = &view.topics[&definition.id.0];
+        let is_declared = has_file || resources.create_topics.iter().any(|t| t.name == topic.name);
         !is_declared || topic.internal || topic.mirror.is_some() || !topic.recoveries.is_empty()
     });
     if let Some(topic) = used.or(view.remote.deleted.first()) {
         return Err(in_use(&topic.name));
     }
-    if !is_declared {
+    if !has_file && topics.is_empty() {
         return Ok(None);
     }
     view.require_level(FeatureLevel::BACKUP_LOSSES).map_err(|why| {
-        Status::failed_precondition(format!("cannot restore over resources.file: {why}. Or start with empty data directories, and add that setting afterwards"))
+        Status::failed_precondition(format!("cannot restore over resources.file or resources.create_topics: {why}. Or start with empty data directories, and add those settings afterwards"))
     })?;
     let mut led = led_partitions(context);
     let responses = context.query().others(|mut client| async move {
@@ -71,8 +71,9 @@ pub async fn check_new_cluster(
     }
     // The operator must keep access, and could be any user unless ACLs are enforced.
     let auth = &settings.config.auth;
-    let is_replaced =
-        |user: &&str| auth.acls == Acls::On && !auth.policy.is_super_user(&Principal::user(user));
+    let is_replaced = |user: &&str| {
+        has_file && auth.acls == Acls::On && !auth.policy.is_super_user(&Principal::user(user))
+    };
     Ok(Some(ReplacedResources {
         topics: topics
             .iter()
