@@ -198,7 +198,7 @@ fn three_brokers_lose_one_and_one_hangs() {
         table
             .code(6)
             .out
-            .contains("\nbrokers: start the stopped brokers"),
+            .contains("\nadvice for brokers: start the stopped brokers"),
         "{table:#?}"
     );
 }
@@ -217,6 +217,24 @@ fn a_broker_that_sends_clients_to_a_wrong_address() {
         detail.contains(&format!("sends clients to {address}")),
         "{detail}"
     );
+}
+
+#[test]
+fn a_broker_whose_address_leads_to_another_one() {
+    let first = Broker::start();
+    let seed = first
+        .node
+        .as_ref()
+        .expect("it runs")
+        .bound()
+        .rpc
+        .to_string();
+    let alias = first.addr.replace("127.0.0.1", "localhost");
+    let _second = Broker::with(&[("node.seeds", &seed), ("kafka.advertise", &alias)]);
+    let said = format!("broker 2 sends clients to {alias}: another broker answers there");
+    until("the doctor objects", || {
+        finding(&diagnosed(&first.addr, &[]), "addresses") == ("bad", &said)
+    });
 }
 
 #[test]

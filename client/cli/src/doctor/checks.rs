@@ -190,24 +190,34 @@ fn tls(facts: &Facts) -> Finding {
     Finding::of("tls", clients.collect(), CLIENT, String::new())
 }
 
-/// Where brokers send clients, but this machine cannot go: the first answer comes, and then nothing does.
+/// Where brokers send clients, but this machine cannot go, or finds another broker: the first answer comes, and then nothing does.
 fn addresses(facts: &Facts) -> Finding {
     const ADVICE: &str = "clients connect to the addresses that brokers advertise (Kafka's advertised.listeners). \
-         Give each broker an address that clients can resolve and reach: --advertise HOST:PORT \
+         Give each broker an address of its own that clients can resolve and reach: --advertise HOST:PORT \
          (kafka.advertise), and for the admin API --rpc-advertise HOST:PORT (rpc.advertise)";
     let Some(kafka) = facts.kafka() else {
         return Finding::unknown("addresses", "no broker has answered");
     };
     let health = facts.cluster.as_ref().map(|cluster| &cluster.health);
     let is_dead = |broker: &i32| health.is_ok_and(|health| health.dead_brokers.contains(broker));
+    let is_shared = |broker: &i32, address: &String| {
+        let mut all = facts.advertised.iter();
+        all.any(|(other, same, _)| other != broker && same == address && !is_dead(other))
+    };
     let wrong = facts
         .advertised
         .iter()
         .filter_map(|(broker, address, peer)| {
             let why = match peer {
                 _ if is_dead(broker) => return None,
-                Peer::Kafka(there) if there.cluster == kafka.cluster => return None,
-                Peer::Kafka(_) => "another cluster answers there",
+                _ if is_shared(broker, address) => "another broker advertises it too",
+                Peer::Kafka(there) if there.cluster != kafka.cluster => {
+                    "another cluster answers there"
+                }
+                Peer::Kafka(there) if there.misdirected == Some(*broker) => {
+                    "another broker answers there"
+                }
+                Peer::Kafka(_) => return None,
                 Peer::Nobody(why) | Peer::Silent(why) => why,
                 Peer::Web | Peer::Operators | Peer::Tls => "not a Kafka listener",
             };

@@ -36,6 +36,8 @@ pub struct Kafka {
     pub cluster: String,
     /// Where it sends clients, by broker.
     pub brokers: BTreeMap<i32, String>,
+    /// A broker that advertises this address, although another one responds here.
+    pub misdirected: Option<i32>,
 }
 
 /// What operators are told.

@@ -45,7 +45,7 @@ impl Shown for Diagnosis {
         let advised = self.checks.iter();
         let advised = advised.filter_map(|found| Some((found.check, found.advice.as_ref()?)));
         for (check, advice) in advised {
-            text.push_str(&format!("\n{check}: {advice}\n"));
+            text.push_str(&format!("\nadvice for {check}: {advice}\n"));
         }
         text
     }
@@ -122,7 +122,7 @@ CHECK   STATE  DETAIL
 ports   ok     -
 clocks  bad    broker 2: 1m
 
-clocks: set it
+advice for clocks: set it
 ";
         assert_eq!(Diagnosis { healthy, checks }.table(), table);
     }

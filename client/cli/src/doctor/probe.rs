@@ -7,8 +7,12 @@
 use std::time::Duration;
 
 use logctl_common::access::Access;
-use logd_client_core::RetryPolicy;
 use logd_client_core::error::RequestError;
+use logd_client_core::raw::RawConnection;
+use logd_client_core::{Client, ErrorCode, RetryPolicy};
+use logd_proto::api::served::ApiKey;
+use logd_proto::message;
+use logd_proto::messages::ApiVersionsRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -54,18 +58,46 @@ async fn kafka(address: &str, access: &Access, within: Duration) -> Result<Kafka
         .connect_timeout(within)
         .request_timeout(within)
         .retry(RetryPolicy::until(Duration::ZERO));
-    let told = client.connect().await?.admin().describe_cluster().await;
+    let client = client.connect().await?;
+    let told = client.admin().describe_cluster().await;
     let told = told.map_err(|error| match error {
         logd_client_core::error::AdminError::Request(error) => error,
         error => RequestError::NoBroker {
             tried: vec![error.to_string()],
         },
     })?;
+    let cluster = told.id.unwrap_or_default();
+    let misdirected = match told.brokers.iter().find(|broker| broker.addr == address) {
+        Some(broker) if is_another_broker(&client, &cluster, broker.id).await? => Some(broker.id),
+        _ => None,
+    };
     let brokers = told.brokers.into_iter();
     Ok(Kafka {
-        cluster: told.id.unwrap_or_default(),
+        cluster,
         brokers: brokers.map(|broker| (broker.id, broker.addr)).collect(),
+        misdirected,
     })
+}
+
+/// Whether whoever responds at a broker's address denies being that broker (KIP-1242). Older brokers cannot tell.
+async fn is_another_broker(
+    client: &Client,
+    cluster: &str,
+    node_id: i32,
+) -> Result<bool, RequestError> {
+    const NAMES_BROKER: i16 = 5;
+    let connection = RawConnection::open(client, node_id).await?;
+    if !connection.supports(ApiKey::ApiVersions, NAMES_BROKER) {
+        return Ok(false);
+    }
+    let request = message!(ApiVersionsRequest {
+        client_software_name: "logctl".into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+        cluster_id: Some(cluster.into()),
+        node_id,
+    });
+    let response = connection.call(&request, NAMES_BROKER).await?;
+    Ok(response.error_code == ErrorCode::RebootstrapRequired.code())
 }
 
 /// Somebody took the connection and does not speak Kafka's protocol.

@@ -27,6 +27,7 @@ fn kafka() -> Kafka {
     Kafka {
         cluster: "c".into(),
         brokers: BTreeMap::from([(1, "a:9092".into()), (2, "b:9092".into())]),
+        misdirected: None,
     }
 }
 
@@ -142,6 +143,27 @@ fn an_advertised_address_that_leads_nowhere_or_elsewhere() {
         operators[1],
         bad("addresses", "cannot reach the admin API: a:1")[0]
     );
+}
+
+#[test]
+fn an_advertised_address_that_leads_to_another_broker() {
+    let shared = found(|facts| facts.advertised[1].1 = "a:9092".into());
+    let said = |broker| {
+        format!("broker {broker} sends clients to a:9092: another broker advertises it too")
+    };
+    assert_eq!(shared, bad("addresses", &[1, 2].map(said).join("; ")));
+    let replaced = found(|facts| {
+        facts.advertised[1].1 = "a:9092".into();
+        facts.cluster.as_mut().unwrap().health.dead_brokers = vec![2];
+    });
+    assert_eq!(replaced, bad("brokers", "dead: 2"));
+    let other = Kafka {
+        misdirected: Some(2),
+        ..kafka()
+    };
+    let alias = found(|facts| facts.advertised[1].2 = Peer::Kafka(other));
+    let said = "broker 2 sends clients to b:9092: another broker answers there";
+    assert_eq!(alias, bad("addresses", said));
 }
 
 #[test]
