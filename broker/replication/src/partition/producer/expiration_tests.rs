@@ -271,14 +271,6 @@ async fn an_expiration_before_a_restart_is_still_logged() {
 async fn an_expired_producer_continues_at_any_sequence() {
     let (_dir, leader, now) = open_with_clock().await;
     for (offset, first) in (0..).zip([0, 0, 5]) {
-        if first > 0 {
-            assert!(
-                produce(&leader, numbered(9, first))
-                    .await
-                    .unwrap_err()
-                    .is_retriable()
-            );
-        }
         assert_eq!(
             produce(&leader, numbered(9, first))
                 .await

@@ -181,13 +181,13 @@ fn is_retriable(check: &SequenceCheck) -> bool {
 fn a_new_producers_batches_wait_for_a_first_one_that_this_leader_never_saw() {
     let mut leader = TestLeader::new();
     for first in [1, 2] {
-        assert!(is_retriable(&leader.send(9, first)));
+        assert!(is_retriable(&leader.send(TRACKED, first)));
     }
     // A rejection that has timed out does not make a batch a retry.
     leader.now += Duration::from_secs(60);
-    assert!(is_retriable(&leader.send(9, 1)));
+    assert!(is_retriable(&leader.send(TRACKED, 1)));
     for first in [0, 1, 2] {
-        assert_eq!(leader.send(9, first), SequenceCheck::Append);
+        assert_eq!(leader.send(TRACKED, first), SequenceCheck::Append);
     }
 }
 
