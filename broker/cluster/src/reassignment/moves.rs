@@ -9,7 +9,7 @@
 
 use super::copies::{CopyBlocker, CopyMonitor, CopyTotals};
 use super::slots::{CopyKind, CopySlots};
-use super::voters::{Step, partition_step, restore_targets};
+use super::voters::{Step, is_majority, partition_step, restore_targets};
 use crate::failover::host::TwoReplicaFailover;
 use crate::leaders::claims::ClaimQueue;
 use crate::leaders::manager::LeadershipManager;
@@ -192,7 +192,9 @@ impl ReassignmentTask {
                 .learners
                 .iter()
                 .find(|disk| !wanted.contains(disk) && alive(**disk));
-            let obsolete = obsolete.filter(|_| !failed_over && !now.changing);
+            let obsolete = obsolete.filter(|_| {
+                !failed_over && !now.changing && is_majority(&now.voters, |disk| alive(*disk))
+            });
             let first = drain.or(obsolete.copied().map(Step::RemoveLearner));
             match first.or_else(|| partition_step(&now, &wanted, me, is_ready)) {
                 Some(step @ Step::AddLearner(_))

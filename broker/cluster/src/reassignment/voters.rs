@@ -55,7 +55,7 @@ pub fn leave_joint(now: &Members, me: DiskId) -> Option<Step> {
 
 /// What the leader `me` of a partition's group should do next so that `wanted` are its members. If
 /// `me` is to leave, the first of `wanted` that can lead takes over. Nothing is begun with a disk
-/// that is away: until it is back, only lost voters are replaced.
+/// that is away: until it is back, only lost voters are replaced. Without a live majority no step could commit.
 pub fn partition_step(
     now: &Members,
     wanted: &[DiskId],
@@ -66,13 +66,17 @@ pub fn partition_step(
     if now.changing || voters.is_empty() {
         return leave_joint(now, me);
     }
+    let there = |r: &DiskId| *r == me || alive(*r);
+    if !is_majority(&now.voters, there) {
+        return None;
+    }
     if let Some(new) = wanted.iter().find(|r| !now.contains(**r) && alive(**r)) {
         return Some(Step::AddLearner(*new));
     }
     if now.voters == voters {
         return now.learners.first().copied().map(Step::RemoveLearner);
     }
-    let there = |r: &DiskId| *r == me || alive(*r);
+    let can_commit = |r: &DiskId| *r == me || (alive(*r) && now.is_caught_up(*r));
     // A replica that comes back may vote once it holds the entry that took it in (`heal`).
     let taken_in = |r: &DiskId| now.matched.get(r).is_some_and(|at| at + 1 >= now.named_at);
     let caught_up = |r: &DiskId| now.is_caught_up(*r) && taken_in(r);
@@ -87,15 +91,19 @@ pub fn partition_step(
             .iter()
             .find(|r| now.learners.contains(r) && ready(r))?;
         let kept = now.voters.iter().filter(|r| *r != lost);
-        return vote(now, kept.chain([rebuilt]).copied().collect_btree(), there);
+        return vote(
+            now,
+            kept.chain([rebuilt]).copied().collect_btree(),
+            can_commit,
+        );
     }
     if voters.contains(&me) {
-        return vote(now, voters, there);
+        return vote(now, voters, can_commit);
     }
     let can_lead = |r: &&DiskId| now.voters.contains(r) && there(r) && now.is_caught_up(**r);
     match wanted.iter().find(can_lead) {
         Some(transferee) => Some(Step::HandOver(*transferee)),
-        None => vote(now, voters.into_iter().chain([me]).collect(), there),
+        None => vote(now, voters.into_iter().chain([me]).collect(), can_commit),
     }
 }
 
@@ -115,11 +123,18 @@ pub fn restore_targets(
     }
 }
 
-/// A change of voters needs a majority of the new ones; without it the group would stand between two.
-fn vote(now: &Members, voters: BTreeSet<DiskId>, there: impl Fn(&DiskId) -> bool) -> Option<Step> {
-    let present = voters.iter().filter(|r| there(r)).count();
-    let possible = 2 * present > voters.len() && voters != now.voters;
+/// A change of voters needs a caught-up majority of the new ones. Once its entry is appended, nothing commits without them.
+fn vote(
+    now: &Members,
+    voters: BTreeSet<DiskId>,
+    can_commit: impl Fn(&DiskId) -> bool,
+) -> Option<Step> {
+    let possible = is_majority(&voters, can_commit) && voters != now.voters;
     possible.then_some(Step::SetVoters(voters))
+}
+
+pub fn is_majority(voters: &BTreeSet<DiskId>, passes: impl Fn(&DiskId) -> bool) -> bool {
+    2 * voters.iter().filter(|voter| passes(voter)).count() > voters.len()
 }
 
 /// How many of so many brokers should vote on metadata.
@@ -341,6 +356,25 @@ mod tests {
             step(&now, &[1, 3], &[2]),
             Some(Step::SetVoters(set(&[1, 3])))
         );
+    }
+
+    #[test]
+    fn voters_are_not_reduced_to_a_majority_that_is_catching_up() {
+        let now = members(&[1, 2, 3], &[], &[(2, 10), (3, 1_000)]);
+        assert_eq!(step(&now, &[1, 2], &[]), None);
+        assert_eq!(
+            step(&now, &[1, 3], &[]),
+            Some(Step::SetVoters(set(&[1, 3])))
+        );
+        let replaced = members(&[1, 2, 3], &[4], &[(2, 10), (3, 1_000), (4, 1_000)]);
+        let voters = Some(Step::SetVoters(set(&[1, 2, 4])));
+        assert_eq!(step(&replaced, &[1, 2, 4], &[]), voters);
+    }
+
+    /// Its step would take one of the leader's slots for copies in every round.
+    #[test]
+    fn an_offline_partition_takes_no_step() {
+        assert_eq!(step(&members(&[1, 2], &[], &[]), &[1, 9], &[2]), None);
     }
 
     #[test]
