@@ -202,6 +202,7 @@ impl Node {
 
     async fn shutdown(mut self, deadline: Duration) {
         let begun = Instant::now();
+        self.cluster.peers.detector().set_stopping();
         self.health.set(Phase::Draining);
         self.services.shutdown(deadline / 3).await;
         self.cluster.leadership.transfer_all(deadline / 3).await;

@@ -1,6 +1,6 @@
 //! Leadership transfers that an operator requests, or causes by stopping a broker.
 
-use crate::common::{Broker, until, until_seen};
+use crate::common::{Broker, PartitionView, until, until_seen};
 use logd_proto::rpc::admin::{ListPartitionsRequest, Partition};
 
 /// A broker learns of a new leader a moment after the election. Until then it must not act on the previous one, or it
@@ -48,4 +48,32 @@ async fn a_broker_that_stops_transfers_its_partitions_in_replica_order() {
     .await;
     let leaders: Vec<i32> = led.iter().map(|p| p.leader).collect();
     assert_eq!(leaders, [1, 2].repeat(4));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_broker_takes_over_no_partition() {
+    let members = Broker::cluster(3).start().await;
+    for (topic, replicas) in [("leaving", [1, 2, 3]), ("staying", [2, 1, 3])] {
+        members[1].create(topic, &[&replicas]).await;
+        let is_ready = |all: &Vec<_>| matches!(&all[..], [p] if PartitionView::is_whole(p) && p.leader == replicas[0]);
+        until_seen("all keep up", || members[1].describe(topic), is_ready).await;
+    }
+    // It prolongs the shutdown.
+    let _idle = members[0].connect().await;
+    members[0].signal("TERM");
+    let has_left = |all: &Vec<PartitionView>| all[0].leader > 1;
+    until_seen(
+        "it is stopping",
+        || members[1].describe("leaving"),
+        has_left,
+    )
+    .await;
+    let request = logd_proto::rpc::admin::TransferLeaderRequest {
+        topic: "staying".into(),
+        partition: 0,
+        to: Some(1),
+    };
+    let transferred = members[1].operator().await.transfer_leader(request).await;
+    assert!(transferred.is_err());
+    assert_eq!(members[1].describe("staying").await[0].leader, 2);
 }

@@ -18,6 +18,8 @@ use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
 use logd_replication::partition::{Partition, StandbyState};
 use logd_replication::raft::{CAUGHT_UP_WITHIN, DiskId, ProposeError};
+use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
@@ -240,30 +242,18 @@ impl LeadershipManager {
     /// `limit` hold an election when this broker is gone.
     pub fn transfer_all(&self, limit: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let is_eligible = |disk| TransferReason::Shutdown.accepts(self.detector.health(disk));
-            let led: Vec<_> = self
-                .registry
-                .all()
-                .into_iter()
-                .filter(|p| p.leadership().serving && p.raft().members().voters.len() > 1)
-                .collect();
+            let led = self.transferable_partitions();
             let all = async {
-                let handed = futures_util::stream::iter(led.clone())
-                    .map(|partition| async move {
-                        match self.transfer_to_any(&partition, is_eligible).await {
-                            Ok(()) => true,
-                            Err(error) => {
-                                debug!(topic = partition.topic(), partition = partition.index(), %error, "leadership transfer failed");
-                                false
-                            }
-                        }
-                    })
-                    .buffer_unordered(CONCURRENT_TRANSFERS_MAX)
-                    .filter(|done| std::future::ready(*done))
-                    .count()
-                    .await;
+                let handed = self.transfer_partitions(led.clone()).await;
                 self.transfer_controller(TransferReason::Shutdown).await;
                 if handed > 0 {
+                    sleep(REDIRECT_TIME).await;
+                }
+                // A transfer or an election may have been under way when the partitions were listed.
+                let mut late = self.transferable_partitions();
+                let listed: HashSet<_> = led.iter().map(|p| (p.topic_id(), p.index())).collect();
+                late.retain(|p| !listed.contains(&(p.topic_id(), p.index())));
+                if self.transfer_partitions(late).await > 0 {
                     sleep(REDIRECT_TIME).await;
                 }
                 handed
@@ -277,6 +267,31 @@ impl LeadershipManager {
                 ),
             }
         })
+    }
+
+    fn transferable_partitions(&self) -> Vec<Arc<Partition>> {
+        let mut all = self.registry.all();
+        all.retain(|p| p.leadership().serving && p.raft().members().voters.len() > 1);
+        all
+    }
+
+    /// Returns how many were transferred.
+    async fn transfer_partitions(&self, partitions: Vec<Arc<Partition>>) -> usize {
+        let is_eligible = |disk| TransferReason::Shutdown.accepts(self.detector.health(disk));
+        futures_util::stream::iter(partitions)
+            .map(|partition| async move {
+                match self.transfer_to_any(&partition, is_eligible).await {
+                    Ok(()) => true,
+                    Err(error) => {
+                        debug!(topic = partition.topic(), partition = partition.index(), %error, "leadership transfer failed");
+                        false
+                    }
+                }
+            })
+            .buffer_unordered(CONCURRENT_TRANSFERS_MAX)
+            .filter(|done| std::future::ready(*done))
+            .count()
+            .await
     }
 
     /// Whether a transfer to `peer` would interrupt a service that this broker can provide.
@@ -305,7 +320,7 @@ impl LeadershipManager {
 
     /// Our connection carries the transfer request, and the peer's connection its vote request.
     async fn is_connected_both_ways(&self, peer: DiskId) -> bool {
-        // A request about no groups is a round trip without effects, which every build answers.
+        // A request about no groups is a round trip without effects, which every build answers unless it is stopping.
         let probe = rpc::Orphans {
             disk: self.metadata.disk(),
             groups: Vec::new(),

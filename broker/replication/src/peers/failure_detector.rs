@@ -124,6 +124,7 @@ pub struct FailureDetector {
     own_disk_is_slow: Arc<AtomicBool>,
     own_disk_is_stalled: Arc<AtomicBool>,
     heartbeats_suspended: Arc<AtomicBool>,
+    is_stopping: Arc<AtomicBool>,
     /// When this process was last seen running, and when it last resumed after a pause.
     running: Arc<RwLock<(Option<Instant>, Option<Instant>)>>,
     lease_expiries: Arc<AtomicU64>,
@@ -214,6 +215,25 @@ impl FailureDetector {
         let found =
             others.find(|(_, times)| is_recent(times.received) && times.reachable.contains(&disk));
         found.map(|(peer, _)| *peer)
+    }
+
+    /// Whether each side acknowledges the other's heartbeats, as far as the peer's last heartbeat to `own_disk` tells.
+    /// A follower serves reads on that condition.
+    pub fn is_mutually_connected(&self, peer: DiskId, own_disk: DiskId) -> bool {
+        self.peers.read().get(&peer).is_some_and(|times| {
+            is_recent(times.acknowledged)
+                && is_recent(times.received)
+                && times.reachable.contains(&own_disk)
+        })
+    }
+
+    /// From now on, peers that ask whether this broker is ready to take over a partition are refused.
+    pub fn set_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
     }
 
     /// Sets what this broker's heartbeats report about its disk.
@@ -486,6 +506,20 @@ mod tests {
         detector.record_heartbeat(1, false, &[2]);
         tokio::time::advance(HEARTBEAT_TIMEOUT).await;
         assert!(!detector.is_reachable_indirectly(2), "it has fallen silent");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_mutual_connection_needs_the_peers_report() {
+        let (detector, own_disk) = (FailureDetector::default(), 7);
+        detector.record_ack(1, Instant::now());
+        assert!(!detector.is_mutually_connected(1, own_disk));
+        detector.record_heartbeat(1, false, &[2]);
+        assert!(!detector.is_mutually_connected(1, own_disk));
+        detector.record_heartbeat(1, false, &[2, own_disk]);
+        assert!(detector.is_mutually_connected(1, own_disk));
+        tokio::time::advance(HEARTBEAT_TIMEOUT).await;
+        detector.record_ack(1, Instant::now());
+        assert!(!detector.is_mutually_connected(1, own_disk));
     }
 
     #[test]

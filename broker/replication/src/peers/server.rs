@@ -367,6 +367,10 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
             context.handler.on_claims(leaders);
             DONE
         }
+        // A leader sends a request about no groups before it transfers a partition, and needs `Outlooks` to go on.
+        Some(Body::Orphans(probe)) if probe.groups.is_empty() && context.detector.is_stopping() => {
+            DONE
+        }
         Some(Body::Orphans(request)) => Body::Outlooks(context.handler.pre_vote(request)),
         Some(Body::Acknowledged(value)) => {
             return spawned(context.handler.on_acknowledged(disk, value).map(|()| DONE));
