@@ -202,6 +202,24 @@ async fn a_follower_serves_what_is_committed_and_judges_offsets_and_epochs_as_a_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_crashed_serves_all_records_without_another_write() {
+    let mut members = three_racks().await;
+    let rack = members[1].rack.clone();
+    write(&members, 0..20);
+    for has_restarted in [false, true] {
+        if has_restarted {
+            members[1].kill_and_restart();
+        }
+        until_seen(
+            "the follower knows that all is committed",
+            || fetch_at(&members[1], &rack, 0, -1),
+            |p| p.high_watermark == 20,
+        )
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nobody_is_sent_to_a_follower_that_died_and_one_without_a_leader_sends_them_away() {
     let mut members = three_racks().await;
     let mut socket = TcpStream::connect(members[0].kafka)

@@ -13,11 +13,12 @@
 //! A replica that is being rebuilt sends the same request, so that its leader notices. The metadata group has
 //! its own timers.
 
+use super::commit_index::request_missing_commits;
 use super::policy::election::{
     ElectionTimer, Electorate, PreVoteRound, election_intervened, highest_term,
 };
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join, join_all};
+use futures_util::future::{BoxFuture, join_all, join3};
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
@@ -44,7 +45,7 @@ const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout once a replica has been leaderless for this long: the brokers may be overloaded.
 const SLOW_PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(2);
 
-const GROUPS_PER_REQUEST_MAX: usize = 4_096;
+pub(super) const GROUPS_PER_REQUEST_MAX: usize = 4_096;
 
 /// The pause between scans while replicas are leaderless.
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
@@ -188,7 +189,8 @@ struct LeaderlessReplica {
 
 impl ElectionTask {
     pub async fn run(self) {
-        join(self.check_stored_leaders(), self.hold_elections()).await;
+        let commits = request_missing_commits(&*self.host, &self.registry);
+        join3(self.check_stored_leaders(), self.hold_elections(), commits).await;
     }
 
     /// A leader may have restarted while this broker was down. It says so only once it has opened its replicas, but sends
@@ -381,7 +383,7 @@ impl LeaderlessReplica {
     }
 }
 
-fn group_id((topic, index): (Uuid, i32), generation: u32) -> rpc::GroupId {
+pub(super) fn group_id((topic, index): (Uuid, i32), generation: u32) -> rpc::GroupId {
     rpc::GroupId {
         topic_id: Bytes::copy_from_slice(topic.as_bytes()),
         partition: index as u32,

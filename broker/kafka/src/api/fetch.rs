@@ -525,11 +525,18 @@ impl Services {
             let broker = view.brokers.get(&node)?;
             // The follower must have the listener that the client uses.
             broker.listeners.get(listener)?;
-            let heard = self.cluster.peers.detector().has_lease_from(*disk);
+            let own_disk = self.cluster.metadata.disk();
+            let is_connected = self
+                .cluster
+                .peers
+                .detector()
+                .is_mutually_connected(*disk, own_disk);
             Some(nearby::Follower {
                 node,
                 rack: broker.rack.as_deref(),
-                in_sync: heard && claim.in_sync.contains(disk) && members.is_caught_up(*disk),
+                in_sync: is_connected
+                    && claim.in_sync.contains(disk)
+                    && members.is_caught_up(*disk),
                 end_offset: partition.reader().end_of_entry(*matched)?,
                 lag: members.lag(*disk),
             })
