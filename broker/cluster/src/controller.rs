@@ -169,19 +169,12 @@ impl Controller {
 
     /// What operators allow; 0 if they set nothing.
     pub fn feature_level_max(&self) -> u32 {
-        self.feature_level_max_in(&self.metadata.view())
-    }
-
-    fn feature_level_max_in(&self, view: &ClusterState) -> u32 {
-        let settings = self
-            .settings
-            .snapshot_for(self.metadata.node_id(), &view.settings);
-        settings.config.node.feature_level_max
+        self.metadata.feature_level_max(&self.metadata.view())
     }
 
     /// How far the feature level may rise: as far as this build understands it, and its operators allow.
     fn feature_level_limit(&self, view: &ClusterState) -> FeatureLevel {
-        match self.feature_level_max_in(view) {
+        match self.metadata.feature_level_max(view) {
             0 => self.metadata.build(),
             held => self.metadata.build().min(FeatureLevel::new(held)),
         }

@@ -6,13 +6,14 @@
 use super::identity::BrokerIdentity;
 use super::lineage::{Lineage, MetadataSuperseded};
 use super::metadata::command::{Answer, Command, Duty, Refusal, UNASSIGNED};
-use super::metadata::level::FeatureLevel;
+use super::metadata::level::{AboveLevel, FeatureLevel};
 use super::metadata::machine::{Metadata, Outgrown, View, encode};
 use super::metadata::stale_plans::{assigns_replicas, stale_broker};
 use super::metadata::state::ClusterState;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use logd_base::config::live::DynamicConfig;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{self as rpc, ProposeRequest, ProposeResponse};
@@ -68,6 +69,7 @@ pub struct MetadataClient {
     #[cfg(debug_assertions)]
     views_taken: std::sync::atomic::AtomicU64,
     peers: Peers,
+    settings: DynamicConfig,
     compaction_error: Mutex<Option<ProposeError>>,
     /// The brokers whose removal may be in the log, but is not applied. Locked from a command's check until it is
     /// queued, so that no removal comes between the two.
@@ -81,6 +83,7 @@ impl MetadataClient {
         group: Group<Metadata>,
         view: View,
         peers: Peers,
+        settings: DynamicConfig,
     ) -> Self {
         Self {
             node_id: AtomicI32::new(UNASSIGNED),
@@ -92,6 +95,7 @@ impl MetadataClient {
             #[cfg(debug_assertions)]
             views_taken: 0.into(),
             peers,
+            settings,
             compaction_error: Mutex::default(),
             removing: tokio::sync::Mutex::default(),
         }
@@ -375,12 +379,34 @@ impl MetadataClient {
         await_answer(pending).await
     }
 
+    /// The level at which operators hold the cluster; 0 if they set nothing.
+    pub(crate) fn feature_level_max(&self, state: &ClusterState) -> u32 {
+        let settings = self.settings.snapshot_for(self.node_id(), &state.settings);
+        settings.config.node.feature_level_max
+    }
+
+    /// Whether a command may be written now, or as soon as the level has risen.
+    ///
+    /// # Errors
+    /// If some broker's build would not understand it, or operators hold the level below it.
+    pub(crate) fn could_admit(
+        &self,
+        state: &ClusterState,
+        command: &Command,
+    ) -> Result<(), AboveLevel> {
+        let is_held =
+            |why: &AboveLevel| (1..why.needed.number()).contains(&self.feature_level_max(state));
+        match state.admits(command) {
+            Err(why) if !why.older.is_empty() || is_held(&why) => Err(why),
+            _ => Ok(()),
+        }
+    }
+
     /// Waits while the level is about to rise to what a command needs, for example when the last
     /// broker was just upgraded. The client need not be refused for that.
     async fn await_feature_level(&self, command: &Command) {
         let rises = |state: &Arc<ClusterState>| {
-            let above = state.admits(command).err();
-            above.is_some_and(|why| why.older.is_empty())
+            state.admits(command).is_err() && self.could_admit(state, command).is_ok()
         };
         let mut view = self.view.clone();
         // If the level does not rise, the command is refused with the reason.

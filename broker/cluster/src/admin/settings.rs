@@ -123,7 +123,7 @@ impl ConfigAdmin {
             let set: Vec<String> = kept.into_keys().collect();
             let command = Command::AlterBrokers(wanted);
             if validate_only {
-                return Ok(view.could_admit(&command)?);
+                return Ok(self.metadata.could_admit(&view, &command)?);
             }
             match self.metadata.propose(command).await {
                 Ok(Answer::Done) => {

@@ -85,7 +85,7 @@ impl ConfigAdmin {
                 alteration: wanted,
             };
             if validate_only {
-                return Ok(view.could_admit(&command)?);
+                return Ok(self.metadata.could_admit(&view, &command)?);
             }
             match self.metadata.propose(command).await {
                 Ok(Answer::Done) => {

@@ -90,6 +90,7 @@ pub(crate) async fn open_metadata(
         group,
         view,
         context.peers.clone(),
+        context.settings.clone(),
     ))
 }
 

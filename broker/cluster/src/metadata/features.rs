@@ -90,18 +90,6 @@ impl ClusterState {
         }
     }
 
-    /// The same for a request that is only validated. A level that is about to rise is no obstacle,
-    /// as the real request waits for it.
-    ///
-    /// # Errors
-    /// If some broker's build would not understand it.
-    pub fn could_admit(&self, command: &Command) -> Result<(), AboveLevel> {
-        match self.admits(command) {
-            Err(why) if !why.older.is_empty() => Err(why),
-            _ => Ok(()),
-        }
-    }
-
     fn above(&self, needed: FeatureLevel) -> AboveLevel {
         AboveLevel {
             needed,
@@ -433,12 +421,12 @@ mod tests {
         };
         for (two, three) in wanting("2").iter().zip(&wanting("3")) {
             assert_eq!(s.admits(two), Ok(()));
-            let why = s.could_admit(three).unwrap_err();
+            let why = s.admits(three).unwrap_err();
             assert_eq!(why.older, BTreeMap::from([(3, TWO)]));
         }
         start(&mut s, 3, 2, THREE);
         let [three, ..] = wanting("3");
-        assert!(s.admits(&three).is_err() && s.could_admit(&three).is_ok());
+        assert!(s.admits(&three).is_err_and(|why| why.older.is_empty()));
         s.apply(s.next_level(BUILD, &Told::new()).unwrap());
         assert_eq!(s.admits(&three), Ok(()));
     }

@@ -158,7 +158,8 @@ impl fmt::Display for AboveLevel {
         )?;
         if self.older.is_empty() {
             return f.write_str(
-                "every broker now supports it, and the level is about to rise; try again",
+                "every broker supports it, so the level rises automatically unless node.feature_level_max holds it; \
+                 raise or unset that setting if it is set, and try again",
             );
         }
         for (nth, (node, build)) in self.older.iter().enumerate() {
