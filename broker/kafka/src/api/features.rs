@@ -142,7 +142,7 @@ fn decide(view: &ClusterState, wanted: &FeatureUpdateKey) -> Result<Option<Featu
         };
     }
     if *wanted.feature != *NAME {
-        let feature = &wanted.feature;
+        let feature = wanted.feature.as_str();
         return refused(format!(
             "there is no feature {feature:?} here, only {NAME}, which rises by itself"
         ));
