@@ -104,7 +104,7 @@ async fn a_batch_for_a_topic_that_does_not_exist_yet_is_not_overtaken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kafkajs_and_aiokafka_are_recognized_after_a_leader_change() {
+async fn only_kafkajs_continues_at_once_after_a_leader_change() {
     let mut members = Broker::cluster(3).start().await;
     members[0].create(TOPIC, &[&[1, 2, 3]]).await;
     until_seen(
@@ -113,7 +113,6 @@ async fn kafkajs_and_aiokafka_are_recognized_after_a_leader_change() {
         |all| all[0].leader == 1 && all[0].is_whole(),
     )
     .await;
-    let tracked = new_producer(&members[0]).await;
     assert_eq!(send(&members[0], 1, 0).await, APPENDED);
     members[0].terminate();
     let described = until_seen(
@@ -128,7 +127,7 @@ async fn kafkajs_and_aiokafka_are_recognized_after_a_leader_change() {
         (None, 2, RESUMED),
         (Some(2), 3, RESUMED),
         (Some(3), 4, (1, 0)),
-        (Some(0), tracked, (1, 0)),
+        (Some(0), 5, (1, 0)),
     ] {
         let mut socket = leader.connect().await;
         if let Some(version) = handshake {

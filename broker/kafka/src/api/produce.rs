@@ -273,7 +273,7 @@ async fn queue(
     let client = ProducerConnection {
         connection: context.peer,
         waits_for_all: for_all,
-        retry_behavior: client::retry_behavior(version, context.handshake_version),
+        retry_behavior: client::retry_behavior(context),
     };
     let transaction = of_transaction(services, transactional_id, &batch.header)?;
     let transaction = transaction.map(|of| in_transaction(services, &partition, of, version));

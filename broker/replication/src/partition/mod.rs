@@ -184,6 +184,9 @@ impl Partition {
         log.set_options(spec.config.log_options());
         let progress = CommitProgress::new();
         let writes = Arc::new(Mutex::new(WriteState::default()));
+        if log.bounds().last.is_none() && spec.initial_voters.len() > 1 {
+            writes.lock().sequencer.on_created(Instant::now());
+        }
         let activity = Arc::new(WriteActivity::new(spec.topic_id, spec.index));
         let observers = (writes.clone(), progress.clone(), activity.clone());
         let group = GroupSpec {

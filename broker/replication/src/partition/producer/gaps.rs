@@ -99,6 +99,8 @@ pub(super) struct SequenceGaps {
     elected_at: Option<Instant>,
     /// When an unstored batch could last not be recorded.
     unrecorded_at: Option<Instant>,
+    /// When the partition was created. A deleted topic of its name may have had another leader.
+    created_at: Option<Instant>,
 }
 
 impl SequenceGaps {
@@ -139,13 +141,14 @@ impl SequenceGaps {
     }
 
     /// For an unknown producer that may continue above sequence 0. It resumes after a confirmed gap, which is at once unless
-    /// an earlier batch may still come.
+    /// an earlier batch may still come. A producer that `is_tracked` has not written to a deleted topic of this name.
     ///
     /// The delays do not count from a retry, so those of a client's partitions overlap.
     pub fn check_forgotten(
         &mut self,
         batch: &BatchSequence,
         behavior: RetryBehavior,
+        is_tracked: bool,
         term: u64,
         now: Instant,
     ) -> GapDecision {
@@ -153,19 +156,22 @@ impl SequenceGaps {
         let earliest = election.map_or(now, |at| now.max(at + LEADER_CHANGE_DELAY));
         let may_have_missed = election.is_some()
             || self.unrecorded_at.is_some_and(|at| now < at + RECENT)
+            || self
+                .created_at
+                .is_some_and(|at| !is_tracked && now < at + RECENT)
             || self.follows_invalid(batch);
-        let is_retry_unsafe = behavior == RetryBehavior::Renumbers;
+        let renumbers = behavior == RetryBehavior::Renumbers;
         let Some(UnstoredBatches {
             retries, lowest, ..
         }) = self.record(batch, now)
         else {
-            return match is_retry_unsafe {
+            return match renumbers {
                 true => GapDecision::Confirmed,
                 false => GapDecision::RetryAt(now),
             };
         };
         let (is_retry, is_lowest) = (retries.record(batch.first, term), batch.first == *lowest);
-        if is_retry_unsafe || (is_lowest && !may_have_missed) {
+        if is_lowest && (renumbers || !may_have_missed) {
             retries.resume = Some((batch.first, now));
         }
         let refused_at = *retries.refused_at.get_or_insert(now);
@@ -191,6 +197,10 @@ impl SequenceGaps {
     /// A batch that may be this partition's has failed, and its producer is not known.
     pub fn on_unrecorded(&mut self, at: Instant) {
         self.unrecorded_at = self.unrecorded_at.max(Some(at));
+    }
+
+    pub fn on_created(&mut self, now: Instant) {
+        self.created_at = Some(now);
     }
 
     /// The batch waits, and its request may end meanwhile.

@@ -150,9 +150,11 @@ impl ProducerSequencer {
                 self.check_admission(request, term, committed, now)
             }
             SequenceMatch::UnknownProducer if self.may_resume(request, committed) => {
+                let is_tracked = (committed.tracked_ids)().contains(&producer_id);
+                let behavior = request.retry_behavior;
                 match self
                     .gaps
-                    .check_forgotten(batch, request.retry_behavior, term, now)
+                    .check_forgotten(batch, behavior, is_tracked, term, now)
                 {
                     GapDecision::RetryAt(at) => retry_in_order(batch, 0, at, now),
                     GapDecision::Confirmed => self.check_admission(request, term, committed, now),
@@ -313,6 +315,11 @@ impl ProducerSequencer {
     /// As [`Self::on_rejected`], for a batch that nothing more is known of.
     pub fn on_unrecorded(&mut self, at: Instant) {
         self.gaps.on_unrecorded(at);
+    }
+
+    /// The partition is new, and has replicas on other brokers.
+    pub fn on_created(&mut self, now: Instant) {
+        self.gaps.on_created(now);
     }
 
     /// A batch failed its validation with an error that is not retriable.

@@ -219,15 +219,27 @@ fn a_failed_batch_that_found_no_room_in_the_table_is_not_overtaken() {
 }
 
 #[test]
-fn a_client_whose_retries_are_unsafe_is_not_refused_for_being_forgotten() {
+fn a_client_that_renumbers_is_not_refused_for_a_leader_change() {
     let mut leader = TestLeader::new();
     leader.retry_behavior = RetryBehavior::Renumbers;
     leader.take_over();
     leader.reject(BatchSequence::new(8, 0, 4, 1));
-    for producer_id in [8, 9] {
-        assert_eq!(leader.responses(producer_id, &[5, 6, 8]), "ok ok 0");
-    }
+    assert_eq!(leader.responses(9, &[5, 6, 8]), "ok ok 0");
+    assert_eq!(leader.responses(8, &[5, 4, 5]), "0 ok ok");
     assert_eq!(leader.responses(TRACKED, &[5]), "0");
+}
+
+/// The producer's previous batch may have gone to the leader of the deleted topic.
+#[test]
+fn a_recreated_topic_asks_earlier_producers_for_one_retry() {
+    let mut leader = TestLeader::new();
+    leader.sequencer.on_created(leader.now);
+    assert_eq!(leader.responses(9, &[5, 4, 4, 5]), "0 0 ok ok");
+    assert_eq!(leader.responses(TRACKED, &[0]), "ok");
+    leader.producers.remove(TRACKED);
+    assert_eq!(leader.responses(TRACKED, &[1]), "ok");
+    leader.now += Duration::from_secs(60);
+    assert_eq!(leader.responses(8, &[5]), "ok");
 }
 
 /// Its first batch was refused for good where this leader cannot know it: by an ACL, or by another broker.
