@@ -10,7 +10,6 @@ use crate::config::sections::kafka::RawKafka;
 
 const HOST: &str = "advertised.host.name";
 const PORT: &str = "advertised.port";
-const KAFKA_DEFAULT_PORT: u16 = 9092;
 
 pub(super) fn translate(t: &mut Translator<'_>, listeners: &mut Listeners) {
     let present = [HOST, PORT].map(|name| t.properties.peek(name));
@@ -27,9 +26,10 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &mut Listeners) {
             t.imply("kafka.advertise", address.text(), &source.origin);
         }
     } else if let Some(listener) = listeners.client.iter_mut().find(|l| l.name == "PLAINTEXT") {
+        // Kafka 2 advertises 9092 instead, even if nothing listens there.
         let default = Address {
             host: listener.bind.host.clone(),
-            port: port(t, "port").map_or(KAFKA_DEFAULT_PORT, |(port, _)| port),
+            port: port(t, "port").map_or(listener.bind.port, |(port, _)| port),
         };
         if let Some(address) = advertised(t, default) {
             listener.advertised = address;
@@ -80,7 +80,7 @@ fn advertised(t: &mut Translator<'_>, default: Address) -> Option<Address> {
     let is_host = !name.contains(':') || name.parse::<std::net::Ipv6Addr>().is_ok();
     let address = Address::parse(&join_host_port(name, port)).filter(|_| is_host);
     if address.is_none() {
-        t.refuse(
+        t.ignore(
             &host,
             "expected a host name or an IP address, without a port",
         );
@@ -93,7 +93,7 @@ fn port(t: &mut Translator<'_>, name: &str) -> Option<(u16, Property)> {
     match property.value.parse() {
         Ok(port @ 1..) => Some((port, property)),
         _ => {
-            t.refuse(&property, "expected a port number");
+            t.ignore(&property, "expected a port number");
             None
         }
     }

@@ -545,7 +545,7 @@ fn the_advertised_host_and_port_of_kafka_2_apply_without_advertised_listeners() 
             "0.0.0.0:9092 fd00::1 9092",
         ),
         (&[HOST, PORT, LISTENER], "0.0.0.0:9094 kafka 29092"),
-        (&[HOST, LISTENER], "0.0.0.0:9094 kafka 9092"),
+        (&[HOST, LISTENER], "0.0.0.0:9094 kafka 9094"),
         (
             &[HOST, "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://new:9094"],
             "0.0.0.0:9094 new 9094",
@@ -557,9 +557,12 @@ fn the_advertised_host_and_port_of_kafka_2_apply_without_advertised_listeners() 
     }
     let outside_the_image = addresses(&[HOST, "KAFKA_PORT=9094"]);
     assert_eq!(outside_the_image.unwrap(), "127.0.0.1:9094 kafka 9094");
-    refused(addresses(&["KAFKA_ADVERTISED_PORT=http"]), "a port number");
-    refused(
-        addresses(&["KAFKA_ADVERTISED_HOST_NAME=a:9092"]),
-        "without a port",
-    );
+    // Earlier releases started with these.
+    for (variable, why) in [
+        ("KAFKA_ADVERTISED_PORT=http", "a port number"),
+        ("KAFKA_ADVERTISED_HOST_NAME=a:9092", "without a port"),
+    ] {
+        let warnings = load(&[SWITCH, variable], &[]).unwrap().warnings;
+        assert!(warnings.iter().any(|w| w.contains(why)), "{warnings:?}");
+    }
 }
