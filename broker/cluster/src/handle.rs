@@ -11,6 +11,7 @@ use super::failover::host::TwoReplicaFailover;
 use super::failover::{TwoReplicaFailoverTask, monitor_controller};
 use super::forced_recovery::partition::PartitionRecovery;
 use super::leaders::claims::ClaimQueue;
+use super::leaders::commit_index::request_missing_commits;
 use super::leaders::disk_monitor::{SyncLatencies, monitor_slow_disk, monitor_stalled_disk};
 use super::leaders::election::ElectionTask;
 use super::leaders::manager::LeadershipManager;
@@ -422,6 +423,9 @@ impl Cluster {
         tasks.spawn("elections", self, |c| {
             let (host, registry) = (c.leadership.clone(), c.registry.clone());
             ElectionTask { host, registry }.run()
+        });
+        tasks.spawn("commit-indexes", self, |c| {
+            request_missing_commits(c.leadership.clone(), c.registry.clone())
         });
     }
 }

@@ -10,13 +10,14 @@ use logd_proto::rpc::v1 as rpc;
 use logd_replication::partition::Registry;
 use logd_replication::raft::DiskId;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
-pub(super) async fn request_missing_commits(host: &dyn ElectionHost, registry: &Registry) {
+pub async fn request_missing_commits(host: Arc<dyn ElectionHost>, registry: Arc<Registry>) {
     // The high watermarks of the replicas that had later records at the previous check.
     let mut waiting = HashMap::new();
     loop {

@@ -13,12 +13,11 @@
 //! A replica that is being rebuilt sends the same request, so that its leader notices. The metadata group has
 //! its own timers.
 
-use super::commit_index::request_missing_commits;
 use super::policy::election::{
     ElectionTimer, Electorate, PreVoteRound, election_intervened, highest_term,
 };
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all, join3};
+use futures_util::future::{BoxFuture, join, join_all};
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
@@ -189,8 +188,7 @@ struct LeaderlessReplica {
 
 impl ElectionTask {
     pub async fn run(self) {
-        let commits = request_missing_commits(&*self.host, &self.registry);
-        join3(self.check_stored_leaders(), self.hold_elections(), commits).await;
+        join(self.check_stored_leaders(), self.hold_elections()).await;
     }
 
     /// A leader may have restarted while this broker was down. It says so only once it has opened its replicas, but sends

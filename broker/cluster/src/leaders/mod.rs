@@ -12,7 +12,7 @@
 //! decisions are in [`policy`].
 
 pub(super) mod claims;
-mod commit_index;
+pub(super) mod commit_index;
 pub(super) mod disk_monitor;
 pub(super) mod election;
 pub(super) mod manager;

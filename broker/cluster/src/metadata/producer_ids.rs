@@ -3,10 +3,8 @@
 //! Such a producer begins at sequence 0 in a partition that has never known it. Every command after which a client may find
 //! a partition without its earlier batches must raise the floor. Creating a topic must not: new topics need the rule most.
 
-use super::level::FeatureLevel;
 use super::state::ClusterState;
 use std::ops::Range;
-use std::sync::Arc;
 
 /// More IDs than the cluster allocates while one broker's metadata lags.
 const LAG_MARGIN: i64 = 1 << 32;
@@ -14,9 +12,6 @@ const LAG_MARGIN: i64 = 1 << 32;
 /// Part of the format. Beyond the IDs of any Kafka cluster, and exact in JSON readers that use floating point.
 const SKIPPED_IDS_MIN: i64 = 1 << 40;
 const SKIPPED_IDS_RANDOM_BITS: u32 = 47;
-
-/// Part of the format. Beyond so many names of deleted topics, the lowest floor becomes that of all topics.
-const TOPIC_FLOORS_MAX: usize = 1_024;
 
 /// The IDs of the producers that a partition of `topic` either knows, has recorded as forgotten, or has never stored a batch of.
 /// Empty below feature level 16.
@@ -34,19 +29,6 @@ pub(crate) fn first_tracked_id(state: &ClusterState) -> Option<i64> {
     highest.or(state.producer_id_floor)
 }
 
-/// Clients keep their sequences by topic name, so a deletion concerns only later topics of that name.
-pub(super) fn raise_topic_floor(state: &mut ClusterState, topic: &str) {
-    if state.features < FeatureLevel::TOPIC_PRODUCER_FLOORS {
-        return state.raise_producer_id_floor();
-    }
-    let floors = Arc::make_mut(&mut state.topic_producer_floors);
-    floors.insert(topic.to_owned(), state.next_producer_id);
-    if floors.len() > TOPIC_FLOORS_MAX {
-        state.producer_id_floor = floors.values().min().copied();
-        floors.retain(|_, floor| Some(*floor) > state.producer_id_floor);
-    }
-}
-
 /// Skips a random number of IDs, so that the producers of another cluster, or of this one before its disks were wiped, do
 /// not count as new. The disk IDs are random, and equal in every copy of the metadata.
 pub(super) fn begin_tracking_producers(state: &mut ClusterState) {
@@ -60,9 +42,11 @@ pub(super) fn begin_tracking_producers(state: &mut ClusterState) {
 mod tests {
     use super::*;
     use crate::metadata::command::*;
+    use crate::metadata::level::FeatureLevel;
     use crate::metadata::mirror_state::MirrorLink;
     use crate::metadata::register::tests::broker;
     use crate::metadata::remote_state::{ClusterBackup, TopicRestore};
+    use crate::metadata::state::TOPIC_FLOORS_MAX;
     use logd_proto::Uuid;
 
     const DISK: u64 = 10;
@@ -188,7 +172,7 @@ mod tests {
         let mut state = cluster(DISK, 17);
         let mut delete = |name: usize| {
             let producer = allocate(&mut state);
-            raise_topic_floor(&mut state, &name.to_string());
+            state.raise_topic_floor(&name.to_string());
             producer
         };
         let producers = Vec::from_iter((0..=TOPIC_FLOORS_MAX).map(&mut delete));

@@ -21,6 +21,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+/// Part of the format. Beyond so many names of deleted topics, the lowest floor of producer IDs becomes that of all topics.
+pub(super) const TOPIC_FLOORS_MAX: usize = 1_024;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topic {
     pub id: Uuid,
@@ -287,13 +290,26 @@ impl ClusterState {
         }
     }
 
+    /// Clients keep their sequences by topic name, so a deletion concerns only later topics of that name.
+    pub(super) fn raise_topic_floor(&mut self, topic: &str) {
+        if self.features < FeatureLevel::TOPIC_PRODUCER_FLOORS {
+            return self.raise_producer_id_floor();
+        }
+        let floors = Arc::make_mut(&mut self.topic_producer_floors);
+        floors.insert(topic.to_owned(), self.next_producer_id);
+        if floors.len() > TOPIC_FLOORS_MAX {
+            self.producer_id_floor = floors.values().min().copied();
+            floors.retain(|_, floor| Some(*floor) > self.producer_id_floor);
+        }
+    }
+
     pub(super) fn delete(&mut self, id: Uuid, epoch: i32) -> Answer {
         let Some(topic) = self.topics.remove(&id) else {
             return Answer::Refused(Refusal::UnknownTopic);
         };
         self.epochs_used = self.epochs_used.max(epoch);
         self.names.remove(&topic.name);
-        super::producer_ids::raise_topic_floor(self, &topic.name);
+        self.raise_topic_floor(&topic.name);
         Arc::make_mut(&mut self.failovers).remove_topic(TopicId(id));
         if !self.remote.is_unused() {
             let remote = Arc::make_mut(&mut self.remote);
