@@ -47,6 +47,7 @@ MERGE = (
     Stage("upgrade", 120),
     Stage("clients", 170),
     Stage("guides", 150),
+    Stage("client-events", 60),
     Stage("wide-consumers", 100),
     Stage("migration", 100),
     Stage("cluster", 100),
