@@ -93,7 +93,7 @@ pub async fn check(
 async fn check_old_clients(source: &Source) -> Vec<Finding> {
     const SUBJECT: &str = "old clients";
     const VERSIONS: &str = "the source serves Produce 0-2, Fetch 0-3, OffsetCommit 0 and OffsetFetch 0, which logd does not: \
-        upgrade the clients that use them. From Kafka 3.7, the metric DeprecatedRequestsPerSec shows them";
+        upgrade the clients that use them. In recent releases of Kafka 3, the metric DeprecatedRequestsPerSec shows them";
     const OFFSETS_TOPIC: &str = "programs that read __consumer_offsets must understand value version 4, as Burrow does from 1.9.5";
     let is_old = async {
         let mut last = Err(MirrorError::missing());

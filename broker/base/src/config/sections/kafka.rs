@@ -32,7 +32,7 @@ settings! {
     fetch_max_bytes: usize = 55 << 20, range 1024..=1 << 30, alias "fetch.max.bytes", dynamic;
 
     /// Where a consumer that sets client.rack fetches. rack: from a follower in that rack; leader:
-    /// always from the leader.
+    /// from the leader.
     // A safe default: it redirects only consumers that name a rack, to brokers that have one.
     replica_selector: String = "rack", dynamic
         => (replica_selector: ReplicaSelector = replica_selector);
