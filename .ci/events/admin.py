@@ -134,7 +134,7 @@ class Admin:
         until(DEADLINE, f"all brokers have {name}={value}", lambda: all(itertools.starmap(applied, self.brokers.items())))
 
     def topics_with_producers(self, partitions: Collection[Partition]) -> set[str]:
-        """Every leader must answer. Kafka's followers answer too."""
+        """Every leader must answer, and followers may."""
         found, states = set(), self.partitions()
         topics = [{"name": topic, "partition_indexes": indexes} for topic, indexes in by_topic(partitions).items()]
         for node, broker in self.brokers.items():

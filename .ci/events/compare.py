@@ -45,10 +45,11 @@ def run_system(options: argparse.Namespace, results: Results, system: str, event
         return
     with running(system, options.logd, options.scratch) as cluster:
         admin = Admin(cluster)
-        for event in events:
-            if system == LOGD:
+        if system == LOGD:
+            for event in events:
                 run(event, libraries)
-            while clients := due_on_kafka(event):
+        while due := {event: clients for event in events if (clients := due_on_kafka(event))}:
+            for event, clients in due.items():
                 run(event, clients)
 
 
@@ -59,13 +60,14 @@ def main() -> None:
     for system in options.systems:
         run_system(options, results, system, events, libraries)
     cells = [cell for event in events for cell in results.compare(event, libraries)]
-    if incomplete := [cell.name for cell in cells if not cell.logd or cell.needs_kafka_run()]:
-        print(*(table.explain(cell) for cell in cells if cell.logd and cell.kafka and cell.worse()), sep="\n")
-        sys.exit(f"no verdict: {len(incomplete)} cells need more runs, such as {incomplete[0]}")
+    worse = [cell for cell in cells if cell.logd and cell.kafka and cell.worse()]
+    for cell in worse:
+        print(table.explain(cell))
+    if missing := [cell.name for cell in cells if not cell.logd or not cell.kafka]:
+        sys.exit(f"no verdict: {len(missing)} cells have not run on both systems, such as {missing[0]}")
     if options.page:
         table.write(options.page, cells)
-    worse = [table.explain(cell) for cell in cells if cell.worse()]
-    print(*worse, table.summary(cells), sep="\n")
+    print(table.summary(cells))
     sys.exit(1 if worse else 0)
 
 

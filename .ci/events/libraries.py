@@ -19,6 +19,7 @@ class Library:
     workloads: tuple[str, ...] = (PLAIN, TRANSACTIONS)
     oracle: str = KAFKA
     idempotent: bool = True
+    records_per_send: int = 2
 
 
 LIBRARIES = {library.name: library for library in (

@@ -40,7 +40,9 @@ def explain(cell: Comparison) -> str:
 def summary(cells: Sequence[Comparison]) -> str:
     pauses = [pair for cell in cells if cell.event.is_fault and cell.logd and (pair := comparable_pauses(cell.logd, cell.kafka))]
     delayed = [logd / kafka for logd, kafka in pauses if kafka > 2]
-    text = f"Of {len(cells)} cells, {sum(bool(cell.worse()) for cell in cells)} are worse on logd than on Kafka."
+    text = f"Cells that are worse on logd than on Kafka: {sum(bool(cell.worse()) for cell in cells)} of {len(cells)}."
+    if undecided := sum(cell.needs_kafka_run() for cell in cells):
+        text += f" Of those, {undecided} have fewer than five runs on Kafka, so further runs may clear them."
     if delayed:
         text += (f" A killed broker delays {len(delayed)} cells for more than 2 s on Kafka. There, logd's pause is {statistics.median(delayed):.2f} of"
                  f" Kafka's in the median and {max(delayed):.2f} at most; in {sum(ratio <= AIM for ratio in delayed)} cells it is a fifth or less.")

@@ -18,7 +18,6 @@ from harness.driver import CI
 from harness.report import DEADLINE, until
 
 ROUND_SECONDS = 2.0
-RECORDS_PER_SEND = 2
 BURST_RECORDS = 100
 KEYS = 101
 MAX_MESSAGE_BYTES = 20_000
@@ -33,7 +32,7 @@ class Producer:
     last_send: list[Sent] = field(default_factory=list)
     stopped: bool = False
     next_size: int = 0  # its next send is one record of this size
-    next_count: int = RECORDS_PER_SEND
+    next_count: int = 0  # its next send has this many records
 
 
 @dataclass
@@ -187,8 +186,8 @@ class Traffic(Background):
                 self.turn += 1
 
     def send(self, stream: Stream, producer: Producer) -> None:
-        size, count = producer.next_size, 1 if producer.next_size else producer.next_count
-        producer.next_size, producer.next_count, producer.last_send = 0, RECORDS_PER_SEND, []
+        size, count = producer.next_size, 1 if producer.next_size else producer.next_count or stream.library.records_per_send
+        producer.next_size, producer.next_count, producer.last_send = 0, 0, []
         words = []
         for keyed in itertools.islice(itertools.cycle(producer.keyed), count):
             number = len(stream.records)

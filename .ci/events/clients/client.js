@@ -3,6 +3,7 @@
 
 const { createRequire } = require('node:module');
 const readline = require('node:readline');
+const { inspect } = require('node:util');
 
 const [libraryName, directory, bootstrap] = process.argv.slice(2);
 const modules = createRequire(directory + '/');
@@ -85,7 +86,7 @@ async function sendInTurn(name, records) {
 
 readline.createInterface({ input: process.stdin }).on('close', () => process.exit(0)).on('line', line => {
   const [command, name, ...words] = line.split(' ');
-  const stopped = error => { report('stopped', name, describe(error)); return new Promise(() => {}); };
+  const stopped = error => { console.error(inspect(error, { depth: 9 })); report('stopped', name, describe(error)); return new Promise(() => {}); };
   if (command === 'send') producers.set(name, sendInTurn(name, words.map(parseRecord)));
   else if (command === 'consumer' || command === 'committed') library.consume(name, words[0].split(',')).catch(stopped);
   else producers.set(name, library.producer(name, words[0], command === 'transactional').catch(stopped));
