@@ -78,7 +78,7 @@ MERGE = (
 ONLY_IN_ALL = (
     *map(Stage, ["certificates", "real-data", "kafka-tools", "haproxy", "podman", "manual", "mirror", "suites", "curator", "soak"]),
     *map(Stage, ["zookeeper-programs", "zookeeper-differential", "flink", "s3-power-cuts", "partition-heals", "balance", "power-cuts"]),
-    *map(Stage, ["differential", "applications", "testcontainers", "schemas"]),
+    *map(Stage, ["differential", "applications", "testcontainers", "schemas", "kafka-tests"]),
     Stage("drill", load=Load.EXCLUSIVE),
     compiles("doc", None),
     Stage("simulation", after=(), target="release"),
