@@ -1,5 +1,6 @@
 """The comparison as Markdown."""
 
+import os
 import pathlib
 import statistics
 from collections import Counter
@@ -63,7 +64,8 @@ def both_systems(cell: Comparison) -> Iterable[str]:
 
 def markdown(cells: Sequence[Comparison]) -> str:
     events = {event: [cell for cell in cells if cell.event == event] for event in dict.fromkeys(cell.event for cell in cells)}
-    lines = ["## Results", "", summary(cells), "", "This overview counts Kafka's first run only.", "",
+    lines = ["## Results", "", summary(cells), "",
+             f"All brokers and clients shared a machine with {os.cpu_count()} cores. This overview counts Kafka's first run only.", "",
              *header("Event", "Worse cells", "Cells with failures: logd", "Kafka", "Median pause: logd", "Kafka"), *map(overview_row, events.values())]
     for event, its_cells in events.items():
         lines += ["", f"### {event.title}", "", *header("Client", "logd", "Kafka", "After a pause: logd", "Kafka")]
