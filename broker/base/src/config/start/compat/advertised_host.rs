@@ -80,7 +80,8 @@ fn advertised(t: &mut Translator<'_>, default: Address) -> Option<Address> {
     let is_host = !name.contains(':') || name.parse::<std::net::Ipv6Addr>().is_ok();
     let address = Address::parse(&join_host_port(name, port)).filter(|_| is_host);
     if address.is_none() {
-        t.ignore(
+        warn_of_malformed(
+            t,
             &host,
             "expected a host name or an IP address, without a port",
         );
@@ -93,8 +94,14 @@ fn port(t: &mut Translator<'_>, name: &str) -> Option<(u16, Property)> {
     match property.value.parse() {
         Ok(port @ 1..) => Some((port, property)),
         _ => {
-            t.ignore(&property, "expected a port number");
+            warn_of_malformed(t, &property, "expected a port number");
             None
         }
     }
+}
+
+/// Not an error, because earlier releases started with any value.
+fn warn_of_malformed(t: &mut Translator<'_>, property: &Property, why: &str) {
+    let warning = format!("ignoring {}: {why}", property.label());
+    t.result.warnings.push(warning);
 }
