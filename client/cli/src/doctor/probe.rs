@@ -79,7 +79,7 @@ async fn kafka(address: &str, access: &Access, within: Duration) -> Result<Kafka
     })
 }
 
-/// Whether whoever responds at a broker's address denies being that broker (KIP-1242). Older brokers cannot tell.
+/// Whether a broker's advertised address leads to another broker (KIP-1242). Older brokers do not check the node ID.
 async fn is_another_broker(
     client: &Client,
     cluster: &str,
