@@ -8,10 +8,11 @@
 use super::balance::measure::LoadBalancer;
 use super::balance::policy::{BalancerStatus, Decision, Observation, Policy, RoundOutcome};
 use super::balance::reports::LoadPlanError;
+use super::command_error::CommandError;
 use super::leaders::policy::transfer::least_lagging_voter;
 use super::leaders::table::LeaderTable;
 use super::liveness::BrokerLiveness;
-use super::metadata::command::{Answer, BrokerInfo, Command, Duty, Refusal};
+use super::metadata::command::{BrokerInfo, Command, Duty, Refusal};
 use super::metadata::features::Told;
 use super::metadata::level::FeatureLevel;
 use super::metadata::state::ClusterState;
@@ -128,11 +129,10 @@ impl Controller {
         // `admits` need not be asked: the command was decided from the same state, and from who is
         // connected.
         match propose_locally(&self.metadata.group, &command).await {
-            Ok((Answer::Done, _)) => {
+            Ok(()) => {
                 let level = self.metadata.view().features;
                 info!(%level, "the cluster's feature level is raised; a downgrade to a release without this level is no longer possible");
             }
-            Ok((answer, _)) => debug!(?answer, "raising the feature level postponed"),
             Err(error) => debug!(%error, "raising the feature level postponed"),
         }
     }
@@ -144,8 +144,8 @@ impl Controller {
             let next = view.next_level(self.feature_level_limit(&view), &BTreeMap::new());
             let Some(command) = next else { return };
             match propose_locally(&self.metadata.group, &command).await {
-                Ok((Answer::Refused(Refusal::OtherBrokers), _)) => {}
-                Ok(_) => return,
+                Err(CommandError::Refused(Refusal::OtherBrokers)) => {}
+                Ok(()) => return,
                 Err(error) => return debug!(%error, "raising the feature level postponed"),
             }
         }
@@ -225,7 +225,7 @@ impl Controller {
                 first: true,
             };
             match tokio::time::timeout(BIND_TIMEOUT, self.metadata.propose(command)).await {
-                Ok(Ok(Answer::Done)) => {}
+                Ok(Ok(())) => {}
                 other => debug!(?other, "a broker is not bound to its certificate yet"),
             }
         }

@@ -12,6 +12,7 @@
 
 mod admin;
 mod balance;
+mod command_error;
 mod controller;
 mod data_dir;
 mod failover;
@@ -49,6 +50,7 @@ pub use balance::model::{BrokerForecast, BrokerUsage, LoadPlan};
 pub use balance::policy::BalancerStatus;
 pub use balance::rebalance::LoadRebalance;
 pub use balance::reports::LoadPlanError;
+pub use command_error::CommandError;
 pub use controller::Controller;
 pub use data_dir::DataDir;
 pub use failover::FailoverStatus;
@@ -77,8 +79,8 @@ pub use membership::file::{MembershipFile, MembershipFileError, PendingMetadataC
 pub use membership::lifecycle::BrokerLifecycle;
 pub use metadata::access::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
 pub use metadata::command::{
-    Addition, Alteration, Answer, BrokerAlteration, BrokerInfo, Command, ConfigChange, Duty,
-    Forced, GroupAlteration, MirrorCommand, Move, MoveRefusal, PRODUCER_ID_BLOCK, PlacementRepair,
+    Addition, Alteration, BrokerAlteration, BrokerInfo, Command, ConfigChange, Duty, Forced,
+    GroupAlteration, MirrorCommand, Move, MoveRefusal, PRODUCER_ID_BLOCK, PlacementRepair,
     Recovery, Refusal, RemoteCommand, TopicId, TopicRecord,
 };
 pub use metadata::configs::{AlterTopicError, GROUPS_MAX};

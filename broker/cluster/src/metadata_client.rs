@@ -3,9 +3,12 @@
 //! Every broker has a replica of the metadata's Raft group, so reads are local and return committed state.
 //! Proposals are forwarded to the group's leader, the controller.
 
+use super::command_error::CommandError;
 use super::identity::BrokerIdentity;
 use super::lineage::{Lineage, MetadataSuperseded};
-use super::metadata::command::{Answer, Command, Duty, Refusal, UNASSIGNED};
+use super::metadata::command::{
+    Answer, BrokerInfo, Command, Duty, MoveRefusal, PRODUCER_ID_BLOCK, Refusal, UNASSIGNED,
+};
 use super::metadata::level::{AboveLevel, FeatureLevel};
 use super::metadata::machine::{Metadata, Outgrown, View, encode};
 use super::metadata::stale_plans::{assigns_replicas, stale_broker};
@@ -21,6 +24,7 @@ use logd_replication::peers::{PeerAddress, PeerClient, Peers, RpcError};
 use logd_replication::raft::{DiskId, Group, Pending, Proposal, ProposeError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
@@ -57,6 +61,12 @@ pub struct MemberState {
     pub disk: DiskId,
     pub votes: bool,
     pub last_index: u64,
+}
+
+/// A committed registration, which this broker may not have applied yet.
+pub(super) struct Registration {
+    pub node_id: i32,
+    pub index: u64,
 }
 
 pub struct MetadataClient {
@@ -211,25 +221,70 @@ impl MetadataClient {
     /// Puts a command in the metadata log, whoever leads it, and waits until it is applied here.
     ///
     /// # Errors
-    /// If no leader takes it in time, or its fate is unknown.
-    pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Answer, ProposeError>> {
+    /// If the command is refused, no leader takes it in time, or its outcome is unknown.
+    pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), CommandError>> {
+        Box::pin(async move { without_output(self.propose_and_apply(&command).await?) })
+    }
+
+    /// As [`Self::propose`], for a command that sets target replicas. Each partition has its own result.
+    ///
+    /// # Errors
+    /// As [`Self::propose`].
+    pub fn propose_moves(
+        &self,
+        command: Command,
+    ) -> BoxFuture<'_, Result<Vec<Result<(), MoveRefusal>>, CommandError>> {
         Box::pin(async move {
-            let (answer, index) = self.propose_indexed(&command).await?;
-            let mut view = self.view.clone();
-            let here = view.wait_for(|state| state.applied >= index);
-            match tokio::time::timeout(PROPOSAL_TIMEOUT, here).await {
-                Ok(_) => Ok(answer),
-                // It is committed, but not applied here yet: this broker still shows the older state.
-                Err(_) => Err(ProposeError::Unknown),
+            match self.propose_and_apply(&command).await? {
+                Answer::Moves { refused } => Ok(refused
+                    .into_iter()
+                    .map(|why| why.map_or(Ok(()), Err))
+                    .collect()),
+                other => Err(error_of(other)),
             }
         })
     }
 
-    /// As [`Self::propose`], with the entry's index and without waiting for it here.
-    pub(super) async fn propose_indexed(
+    /// Reserves a block of producer IDs for this broker.
+    pub(super) async fn allocate_producer_ids(&self) -> Result<Range<i64>, CommandError> {
+        let node = self.node_id();
+        match self
+            .propose_and_apply(&Command::AllocateProducerIds { node })
+            .await?
+        {
+            Answer::ProducerIds { first } => Ok(first..first + PRODUCER_ID_BLOCK),
+            other => Err(error_of(other)),
+        }
+    }
+
+    /// Registers this broker or another one. It is idempotent.
+    pub(super) async fn register(
         &self,
-        command: &Command,
-    ) -> Result<(Answer, u64), ProposeError> {
+        broker: BrokerInfo,
+        is_witness: bool,
+    ) -> Result<Registration, CommandError> {
+        match self
+            .propose_indexed(&Command::registration(broker, is_witness))
+            .await?
+        {
+            (Answer::Registered { node: node_id }, index) => Ok(Registration { node_id, index }),
+            (other, _) => Err(error_of(other)),
+        }
+    }
+
+    async fn propose_and_apply(&self, command: &Command) -> Result<Answer, ProposeError> {
+        let (answer, index) = self.propose_indexed(command).await?;
+        let mut view = self.view.clone();
+        let here = view.wait_for(|state| state.applied >= index);
+        match tokio::time::timeout(PROPOSAL_TIMEOUT, here).await {
+            Ok(_) => Ok(answer),
+            // It is committed, but not applied here yet: this broker still shows the older state.
+            Err(_) => Err(ProposeError::Unknown),
+        }
+    }
+
+    /// Returns the entry's index too, and does not wait until it is applied here.
+    async fn propose_indexed(&self, command: &Command) -> Result<(Answer, u64), ProposeError> {
         let mut roles = self.group.role_changes();
         let retry_until = tokio::time::Instant::now() + PROPOSAL_TIMEOUT;
         // The last attempt also gets the time to be refused.
@@ -597,13 +652,30 @@ impl MetadataClient {
     }
 }
 
-/// Proposes to our own replica of the group; the answer comes with the entry's index.
+/// Proposes a command without output to this broker's replica of the group.
 pub(super) async fn propose_locally(
     group: &Group<Metadata>,
     command: &Command,
-) -> Result<(Answer, u64), ProposeError> {
+) -> Result<(), CommandError> {
     let payload = encode(command).map_err(|e| ProposeError::Stopped(e.to_string()))?;
-    append(group, payload).await
+    without_output(append(group, payload).await?.0)
+}
+
+fn without_output(answer: Answer) -> Result<(), CommandError> {
+    match answer {
+        Answer::Done => Ok(()),
+        other => Err(error_of(other)),
+    }
+}
+
+/// The error for an answer that is not the output of its command.
+fn error_of(answer: Answer) -> CommandError {
+    match answer {
+        Answer::Refused(why) => CommandError::Refused(why),
+        other => {
+            ProposeError::Stopped(format!("the command cannot have the result {other:?}")).into()
+        }
+    }
 }
 
 async fn append(group: &Group<Metadata>, payload: Bytes) -> Result<(Answer, u64), ProposeError> {

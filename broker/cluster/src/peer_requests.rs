@@ -1,12 +1,13 @@
 //! Routes peers' requests to the parts of the cluster, from before this broker is a member until it stops.
 
+use super::command_error::CommandError;
 use super::failover::replica_statuses;
 use super::handle::Cluster;
 use super::identity::{BrokerIdentity, NOT_A_MEMBER};
 use super::leaders::election::handle_pre_vote;
 use super::leaders::table::LeaderTable;
 use super::lineage::Lineage;
-use super::metadata::command::{Answer, BrokerInfo, Command, UNASSIGNED};
+use super::metadata::command::{BrokerInfo, UNASSIGNED};
 use super::metadata::level::FeatureLevel;
 use super::replicas::stale_disk::StaleDiskCheck;
 use bytes::Bytes;
@@ -135,25 +136,23 @@ async fn handle_join(
         ));
     }
     let info = broker_of(request, &caller, disk_id(u128::from_be_bytes(disk)));
-    let registration = Command::registration(info, witness);
     // The caller takes any refusal as final. A registration is idempotent, so it is repeated until the caller has given up.
     let retries = async {
         loop {
-            match cluster.metadata.propose_indexed(&registration).await {
-                Ok(outcome) => break outcome,
-                Err(_) => sleep(RETRY_BACKOFF).await,
+            match cluster.metadata.register(info.clone(), witness).await {
+                Err(CommandError::Unavailable(_)) => sleep(RETRY_BACKOFF).await,
+                decided => break decided,
             }
         }
     };
     match timeout(JOIN_RETRY_TIMEOUT, retries).await {
-        Ok((Answer::Registered { node }, index)) => JoinResponse {
+        Ok(Ok(registration)) => JoinResponse {
             refused: String::new(),
             cluster_id: cluster.cluster_id().to_owned(),
-            node_id: node,
-            index,
+            node_id: registration.node_id,
+            index: registration.index,
         },
-        Ok((Answer::Refused(why), _)) => join_refusal(why),
-        Ok((other, _)) => join_refusal(format!("unexpected answer {other:?}")),
+        Ok(Err(why)) => join_refusal(why),
         Err(_) => join_refusal("the metadata quorum does not respond"),
     }
 }

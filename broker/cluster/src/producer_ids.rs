@@ -1,6 +1,5 @@
 //! Allocates producer IDs from blocks that this broker reserves in the metadata.
 
-use super::metadata::command::{Answer, Command, PRODUCER_ID_BLOCK};
 use super::metadata_client::MetadataClient;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -60,16 +59,8 @@ impl ProducerIdAllocator {
     }
 
     async fn refill_producer_ids(&self) -> Result<(), ProducerIdError> {
-        let command = Command::AllocateProducerIds {
-            node: self.metadata.node_id(),
-        };
-        let answer = self.metadata.propose(command).await;
-        match answer.map_err(|e| ProducerIdError(e.to_string()))? {
-            Answer::ProducerIds { first } => {
-                *self.block.lock() = first..first + PRODUCER_ID_BLOCK;
-                Ok(())
-            }
-            other => Err(ProducerIdError(format!("unexpected answer {other:?}"))),
-        }
+        let block = self.metadata.allocate_producer_ids().await;
+        *self.block.lock() = block.map_err(|e| ProducerIdError(e.to_string()))?;
+        Ok(())
     }
 }

@@ -5,8 +5,8 @@ use crate::link::Link;
 use crate::source::Source;
 use logd_base::config::start::MirrorConfig;
 use logd_cluster::{
-    Answer, BrokerQuery, Cluster, ClusterState, Command, FeatureLevel, MirrorCommand, MirrorLink,
-    MirrorState, QUERY_RESPONSE_BYTES_MAX, TopicId,
+    BrokerQuery, Cluster, ClusterState, Command, CommandError, FeatureLevel, MirrorCommand,
+    MirrorLink, MirrorState, QUERY_RESPONSE_BYTES_MAX, TopicId,
 };
 use logd_proto::Uuid;
 use logd_proto::rpc::internal::mirror::mirror_client::MirrorClient;
@@ -106,8 +106,8 @@ impl MirrorContext {
             .propose(Command::Mirror(command))
             .await
         {
-            Ok(Answer::Refused(why)) => Err(Status::failed_precondition(why.to_string())),
-            Ok(_) => Ok(()),
+            Err(CommandError::Refused(why)) => Err(Status::failed_precondition(why.to_string())),
+            Ok(()) => Ok(()),
             Err(error) => Err(Status::unavailable(format!("the controller: {error}"))),
         }
     }

@@ -4,13 +4,13 @@
 //! so it continues after a crash, and after another broker made the same change first.
 
 use crate::access::Principal;
-use crate::cluster::{AlterAccessError, Answer, Cluster, Command, FeatureLevel};
+use crate::cluster::{AlterAccessError, Cluster, Command, FeatureLevel};
 use crate::config::start::{Acls, Config};
 use crate::config::topic::TopicConfig;
 use crate::internal::{InternalCaller, InternalClients};
 use crate::login::scram_credentials;
 use crate::tasks::TaskSupervisor;
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use logd_client_core::Admin;
 use logd_client_core::error::AdminError;
 use logd_client_tools::resources::{self, Change, LoadError, Mode, Problem, Resources};
@@ -232,9 +232,6 @@ impl Applier {
             .metadata
             .propose(Command::ResourcesApplied {})
             .await;
-        match recorded.context("its completion was not recorded")? {
-            Answer::Refused(why) => bail!("its completion was not recorded: {why}"),
-            _ => Ok(()),
-        }
+        recorded.context("its completion was not recorded")
     }
 }

@@ -6,9 +6,8 @@
 use crate::common::{PATIENCE, free_addresses, grpc, until};
 use futures_util::future::BoxFuture;
 use logd::cluster::{
-    self, Answer, BUILD, BrokerContext, BrokerIdentity, BrokerLoad, BrokerSpec, Cluster,
-    ClusterStartError, Command, FeatureLevel, LeaderTable, PeerRequestRouter, Refusal,
-    StaleDiskCheck,
+    self, BUILD, BrokerContext, BrokerIdentity, BrokerLoad, BrokerSpec, Cluster, ClusterStartError,
+    Command, CommandError, FeatureLevel, LeaderTable, PeerRequestRouter, Refusal, StaleDiskCheck,
 };
 use logd::config::live::ConfigPublisher;
 use logd::config::start::{Config, RawConfig};
@@ -124,13 +123,11 @@ impl Broker {
     }
 
     /// Asks whoever leads the metadata for the next level. It is a command that only newer builds understand.
-    fn raise_to(&self, level: FeatureLevel) -> Answer {
+    fn raise_to(&self, level: FeatureLevel) -> Result<(), CommandError> {
         let starts = BTreeMap::new();
         let command = Command::RaiseFeatureLevel { level, starts };
-        let answer = self
-            .runtime
-            .block_on(self.cluster.metadata.propose(command));
-        answer.expect("an answer")
+        self.runtime
+            .block_on(self.cluster.metadata.propose(command))
     }
 }
 
@@ -279,7 +276,7 @@ fn an_upgrade(old: FeatureLevel, new: FeatureLevel) {
     // Whoever leads: two of these three ask another broker.
     for broker in brokers.iter().chain([&last]) {
         match broker.raise_to(new) {
-            Answer::Refused(Refusal::AboveLevel(why)) => {
+            Err(CommandError::Refused(Refusal::AboveLevel(why))) => {
                 assert_eq!((why.needed, why.level), (new, old));
                 assert_eq!(why.older, BTreeMap::from([(held_by, old)]), "{why}");
             }
@@ -295,7 +292,7 @@ fn an_upgrade(old: FeatureLevel, new: FeatureLevel) {
         brokers.iter().all(|b| b.level() == new)
     });
     for broker in &brokers {
-        assert_eq!(broker.raise_to(new), Answer::Done);
+        assert_eq!(broker.raise_to(new), Ok(()));
     }
 
     brokers.pop().expect("three").stop();

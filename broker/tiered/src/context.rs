@@ -9,8 +9,8 @@ use logd_base::config::live::DynamicConfig;
 use logd_base::config::replication::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use logd_base::config::topic::TopicConfig;
 use logd_cluster::{
-    Answer, BrokerQuery, Cluster, Command, FeatureLevel, QUERY_RESPONSE_BYTES_MAX, RemoteCommand,
-    Topic,
+    BrokerQuery, Cluster, Command, CommandError, FeatureLevel, QUERY_RESPONSE_BYTES_MAX,
+    RemoteCommand, Topic,
 };
 use logd_proto::rpc::internal::backup::backup_client::BackupClient;
 use logd_proto::rpc::internal::backup::{MetadataStatus, UploadMode};
@@ -140,8 +140,8 @@ impl TieredContext {
             .propose(Command::Remote(command))
             .await
         {
-            Ok(Answer::Refused(why)) => Err(RemoteError::failed(why)),
-            Ok(_) => Ok(()),
+            Err(CommandError::Refused(why)) => Err(RemoteError::failed(why)),
+            Ok(()) => Ok(()),
             Err(error) => Err(RemoteError::Failed(format!("the controller: {error}"))),
         }
     }

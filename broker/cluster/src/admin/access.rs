@@ -4,14 +4,14 @@
 //! it hears, unless one of them is slow.
 //! Not here: what ACLs mean (`access`).
 
+use crate::command_error::CommandError;
 use crate::metadata::access::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
-use crate::metadata::command::{Answer, Command, Refusal};
+use crate::metadata::command::{Command, Refusal};
 use crate::metadata::level::AboveLevel;
 use crate::metadata_client::MetadataClient;
 use futures_util::future::BoxFuture;
 use logd_base::access::{AccessKeyChange, AccessKeyError, Acl, QuotaChange, UserChange};
 use logd_replication::peers::FailureDetector;
-use logd_replication::raft::ProposeError;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,8 +83,8 @@ impl AccessAdmin {
                 .propose(Command::CreateFirstUsers { changes, secret })
                 .await
             {
-                Ok(Answer::Refused(Refusal::Founded(_))) => Ok(false),
-                answer => self.access_altered(answer).await.map(|()| true),
+                Err(CommandError::Refused(Refusal::Founded(_))) => Ok(false),
+                result => self.access_altered(result).await.map(|()| true),
             }
         })
     }
@@ -134,21 +134,22 @@ impl AccessAdmin {
 
     async fn access_altered(
         &self,
-        answer: Result<Answer, ProposeError>,
+        result: Result<(), CommandError>,
     ) -> Result<(), AlterAccessError> {
-        match answer {
-            Ok(Answer::Done) => {
+        match result {
+            Ok(()) => {
                 self.await_peers_applied().await;
                 Ok(())
             }
-            Ok(Answer::Refused(Refusal::TooManyAcls)) => Err(AlterAccessError::TooManyAcls),
-            Ok(Answer::Refused(Refusal::TooManyUsers)) => Err(AlterAccessError::TooManyUsers),
-            Ok(Answer::Refused(Refusal::TooManyQuotas)) => Err(AlterAccessError::TooManyQuotas),
-            Ok(Answer::Refused(Refusal::AccessKey(error))) => Err(error.into()),
-            Ok(Answer::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
-            Ok(other) => Err(AlterAccessError::Unavailable(format!(
-                "unexpected answer {other:?}"
-            ))),
+            Err(CommandError::Refused(Refusal::TooManyAcls)) => Err(AlterAccessError::TooManyAcls),
+            Err(CommandError::Refused(Refusal::TooManyUsers)) => {
+                Err(AlterAccessError::TooManyUsers)
+            }
+            Err(CommandError::Refused(Refusal::TooManyQuotas)) => {
+                Err(AlterAccessError::TooManyQuotas)
+            }
+            Err(CommandError::Refused(Refusal::AccessKey(error))) => Err(error.into()),
+            Err(CommandError::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
             Err(error) => Err(AlterAccessError::Unavailable(error.to_string())),
         }
     }

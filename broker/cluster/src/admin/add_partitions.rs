@@ -9,8 +9,9 @@ use super::topics::{
     MutationQuotaExceeded, PARTITIONS_PER_REQUEST_MAX, PARTITIONS_PER_TOPIC_MAX, PartitionQuota,
     TopicAdmin, disks,
 };
+use crate::command_error::CommandError;
 use crate::metadata::add_partitions::accepts_assignment;
-use crate::metadata::command::{Addition, Answer, Command, Refusal, TopicId};
+use crate::metadata::command::{Addition, Command, Refusal, TopicId};
 use crate::metadata::headroom::Headroom;
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::mirror_state::MirrorState;
@@ -236,7 +237,7 @@ impl TopicAdmin {
             .propose(Command::AddPartitions(added.clone()))
             .await
         {
-            Ok(Answer::Done) => {
+            Ok(()) => {
                 info!(
                     topic = wanted.topic,
                     partitions = wanted.count,
@@ -244,21 +245,20 @@ impl TopicAdmin {
                 );
                 Ok(Some(added))
             }
-            Ok(Answer::Refused(Refusal::UnknownTopic)) => Err(CreatePartitionsError::UnknownTopic),
-            Ok(Answer::Refused(Refusal::UnknownBroker(node))) => {
+            Err(CommandError::Refused(Refusal::UnknownTopic)) => {
+                Err(CreatePartitionsError::UnknownTopic)
+            }
+            Err(CommandError::Refused(Refusal::UnknownBroker(node))) => {
                 Err(CreatePartitionsError::Unavailable(format!(
                     "broker {node} was decommissioned or replaced while the replicas were assigned; try again"
                 )))
             }
-            Ok(Answer::Refused(why @ Refusal::Witness(_))) => {
+            Err(CommandError::Refused(why @ Refusal::Witness(_))) => {
                 Err(CreatePartitionsError::InvalidAssignment(why.to_string()))
             }
-            Ok(Answer::Refused(why)) => {
+            Err(CommandError::Refused(why)) => {
                 Err(CreatePartitionsError::InvalidPartitions(why.to_string()))
             }
-            Ok(other) => Err(CreatePartitionsError::Unavailable(format!(
-                "unexpected answer {other:?}"
-            ))),
             Err(error) => Err(CreatePartitionsError::Unavailable(error.to_string())),
         }
     }
@@ -279,6 +279,7 @@ impl TopicAdmin {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::command::Answer;
     use crate::metadata::command::BrokerInfo;
     use crate::metadata::command::Duty;
     use crate::metadata::targets::tests::{ask, cluster};

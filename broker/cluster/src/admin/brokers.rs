@@ -2,7 +2,8 @@
 //!
 //! They only record the intent. The controller moves the replicas and unregisters the broker.
 
-use crate::metadata::command::{Answer, Command, Duty, Refusal};
+use crate::command_error::CommandError;
+use crate::metadata::command::{Command, Duty, Refusal};
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
 use crate::reassignment::plan::BlockedPartitions;
@@ -117,14 +118,11 @@ impl BrokerAdmin {
             }
         }
         match self.metadata.propose(Command::SetDuty { node, duty }).await {
-            Ok(Answer::Done) => {
+            Ok(()) => {
                 info!(node, duty = duty.name(), "broker lifecycle state changed");
                 Ok(())
             }
-            Ok(Answer::Refused(_)) => Err(DutyError::Unknown(node)),
-            Ok(other) => Err(DutyError::Unavailable(format!(
-                "unexpected answer {other:?}"
-            ))),
+            Err(CommandError::Refused(_)) => Err(DutyError::Unknown(node)),
             Err(error) => Err(DutyError::Unavailable(error.to_string())),
         }
     }
@@ -179,10 +177,10 @@ impl BrokerAdmin {
             first,
         };
         match self.metadata.propose(command).await {
-            Ok(Answer::Done) => Ok(()),
-            Ok(Answer::Refused(Refusal::UnknownBroker(node))) => Err(TrustError::Unknown(node)),
-            Ok(Answer::Refused(why)) => Err(TrustError::NotNow(why.to_string())),
-            Ok(other) => Err(TrustError::NotNow(format!("unexpected answer {other:?}"))),
+            Ok(()) => Ok(()),
+            Err(CommandError::Refused(Refusal::UnknownBroker(node))) => {
+                Err(TrustError::Unknown(node))
+            }
             Err(error) => Err(TrustError::NotNow(error.to_string())),
         }
     }

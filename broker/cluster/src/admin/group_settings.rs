@@ -9,9 +9,8 @@
 //! Not here: what settings there are, and whom they are for (`config::group`).
 
 use super::topic_configs::ConfigAdmin;
-use crate::metadata::command::{
-    Alteration, Answer, Command, ConfigChange, GroupAlteration, Refusal,
-};
+use crate::command_error::CommandError;
+use crate::metadata::command::{Alteration, Command, ConfigChange, GroupAlteration, Refusal};
 use crate::metadata::configs::{GROUPS_MAX, altered_group_config};
 use crate::metadata::level::AboveLevel;
 use futures_util::future::BoxFuture;
@@ -107,15 +106,14 @@ impl ConfigAdmin {
                 .propose(Command::AlterGroup(wanted.clone()))
                 .await
             {
-                Ok(Answer::Done) => {
+                Ok(()) => {
                     tell(&wanted);
                     Ok(())
                 }
-                Ok(Answer::Refused(Refusal::TooManyGroups)) => Err(AlterGroupError::TooManyGroups),
-                Ok(Answer::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
-                Ok(other) => Err(AlterGroupError::Unavailable(format!(
-                    "unexpected answer {other:?}"
-                ))),
+                Err(CommandError::Refused(Refusal::TooManyGroups)) => {
+                    Err(AlterGroupError::TooManyGroups)
+                }
+                Err(CommandError::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
                 Err(error) => Err(AlterGroupError::Unavailable(error.to_string())),
             }
         })
@@ -125,6 +123,7 @@ impl ConfigAdmin {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::command::Answer;
     use crate::metadata::state::ClusterState;
     use std::sync::Arc;
 

@@ -5,7 +5,7 @@
 
 use crate::leaders::manager::LeadershipManager;
 use crate::leaders::table::LeaderTable;
-use crate::metadata::command::{Answer, Command, Move, MoveRefusal, TopicId};
+use crate::metadata::command::{Command, Move, MoveRefusal, TopicId};
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::placement::PlacementObstacle;
 use crate::metadata_client::MetadataClient;
@@ -89,19 +89,14 @@ impl ReassignmentAdmin {
                 return checked;
             }
             let count = good.len();
-            let unavailable = |why: String| vec![Err(MoveError::Unavailable(why)); count];
             let records_origin = self.metadata.view().features >= FeatureLevel::REPLICA_PLACEMENT;
             let command = match origin {
                 MoveOrigin::Operator if records_origin => Command::SetManualTargets { moves: good },
                 _ => Command::SetTargets { moves: good },
             };
-            let answers = match self.metadata.propose(command).await {
-                Ok(Answer::Moves { refused }) => refused
-                    .into_iter()
-                    .map(|r| r.map_or(Ok(()), |why| Err(why.into())))
-                    .collect(),
-                Ok(other) => unavailable(format!("unexpected answer {other:?}")),
-                Err(error) => unavailable(error.to_string()),
+            let answers = match self.metadata.propose_moves(command).await {
+                Ok(results) => results.into_iter().map(|result| Ok(result?)).collect(),
+                Err(error) => vec![Err(MoveError::Unavailable(error.to_string())); count],
             };
             let mut answers = answers.into_iter();
             let answer = |checked: Result<(), MoveError>| match checked {

@@ -9,9 +9,8 @@
 //! Not here: what settings there are, and what uses them (`config::live`, `node`).
 
 use super::topic_configs::{APPLY_TIMEOUT, ConfigAdmin};
-use crate::metadata::command::{
-    Alteration, Answer, BrokerAlteration, Command, ConfigChange, Refusal,
-};
+use crate::command_error::CommandError;
+use crate::metadata::command::{Alteration, BrokerAlteration, Command, ConfigChange, Refusal};
 use crate::metadata::configs::altered_broker_config;
 use crate::metadata::features::MIN_INSYNC;
 use crate::metadata::level::AboveLevel;
@@ -126,19 +125,16 @@ impl ConfigAdmin {
                 return Ok(self.metadata.could_admit(&view, &command)?);
             }
             match self.metadata.propose(command).await {
-                Ok(Answer::Done) => {
+                Ok(()) => {
                     info!(?broker, ?keys, "settings of brokers changed");
                     warn_of_unused(&set);
                     self.await_broker_config().await;
                     Ok(())
                 }
-                Ok(Answer::Refused(Refusal::UnknownBroker(id))) => {
+                Err(CommandError::Refused(Refusal::UnknownBroker(id))) => {
                     Err(AlterBrokerError::UnknownBroker(id))
                 }
-                Ok(Answer::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
-                Ok(other) => Err(AlterBrokerError::Unavailable(format!(
-                    "unexpected answer {other:?}"
-                ))),
+                Err(CommandError::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
                 Err(error) => Err(AlterBrokerError::Unavailable(error.to_string())),
             }
         })
@@ -230,6 +226,7 @@ impl ConfigAdmin {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::command::Answer;
     use crate::metadata::targets::tests::cluster;
 
     fn alter(s: &mut ClusterState, broker: Option<i32>, pairs: &[(&str, ConfigChange)]) -> Answer {

@@ -5,7 +5,8 @@
 //! change, not its result.
 //! Not here: who may ask, and what open partitions do about it (`reconcile`).
 
-use crate::metadata::command::{Alteration, Answer, Command, Refusal, TopicId};
+use crate::command_error::CommandError;
+use crate::metadata::command::{Alteration, Command, Refusal, TopicId};
 use crate::metadata::configs::{AlterTopicError, altered_topic_config};
 use crate::metadata_client::MetadataClient;
 use futures_util::future::BoxFuture;
@@ -88,7 +89,7 @@ impl ConfigAdmin {
                 return Ok(self.metadata.could_admit(&view, &command)?);
             }
             match self.metadata.propose(command).await {
-                Ok(Answer::Done) => {
+                Ok(()) => {
                     // Tools that copy topics from another cluster send the same configuration every few
                     // minutes.
                     if overrides != topic.overrides {
@@ -98,12 +99,13 @@ impl ConfigAdmin {
                     self.await_topic_config(&topic.id).await;
                     Ok(())
                 }
-                Ok(Answer::Refused(Refusal::UnknownTopic)) => Err(AlterTopicError::UnknownTopic),
-                Ok(Answer::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
-                Ok(Answer::Refused(why)) => Err(AlterTopicError::InvalidConfig(why.to_string())),
-                Ok(other) => Err(AlterTopicError::Unavailable(format!(
-                    "unexpected answer {other:?}"
-                ))),
+                Err(CommandError::Refused(Refusal::UnknownTopic)) => {
+                    Err(AlterTopicError::UnknownTopic)
+                }
+                Err(CommandError::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
+                Err(CommandError::Refused(why)) => {
+                    Err(AlterTopicError::InvalidConfig(why.to_string()))
+                }
                 Err(error) => Err(AlterTopicError::Unavailable(error.to_string())),
             }
         })
@@ -139,6 +141,7 @@ impl ConfigAdmin {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::command::Answer;
     use crate::metadata::command::ConfigChange;
     use crate::metadata::state::ClusterState;
     use crate::metadata::targets::tests::cluster;

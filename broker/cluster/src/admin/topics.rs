@@ -6,10 +6,11 @@
 //! Not here: where replicas go if the client does not say (`placement`).
 
 use super::topic_configs::tell_unused;
+use crate::command_error::CommandError;
 use crate::leaders::table::LeaderTable;
 use crate::liveness::BrokerLiveness;
 use crate::load::monitor::LoadMonitor;
-use crate::metadata::command::{Answer, Command, Refusal, TopicId, TopicRecord};
+use crate::metadata::command::{Command, Refusal, TopicId, TopicRecord};
 use crate::metadata::headroom::Headroom;
 use crate::metadata::level::{AboveLevel, FeatureLevel};
 use crate::metadata::placement::{PlacementError, USUAL_REPLICATION, default_replication, place};
@@ -446,18 +447,20 @@ impl TopicAdmin {
         }
         let name = record.name.clone();
         match self.metadata.propose(Command::CreateTopic(record)).await {
-            Ok(Answer::Refused(Refusal::TopicExists)) => Err(CreateTopicError::Exists(name)),
-            Ok(Answer::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
-            Ok(Answer::Refused(Refusal::UnknownBroker(node))) => {
+            Err(CommandError::Refused(Refusal::TopicExists)) => Err(CreateTopicError::Exists(name)),
+            Err(CommandError::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
+            Err(CommandError::Refused(Refusal::UnknownBroker(node))) => {
                 Err(CreateTopicError::Unavailable(format!(
                     "broker {node} was decommissioned or replaced while the replicas were assigned; try again"
                 )))
             }
-            Ok(Answer::Refused(why @ Refusal::Witness(_))) => {
+            Err(CommandError::Refused(why @ Refusal::Witness(_))) => {
                 Err(CreateTopicError::InvalidAssignment(why.to_string()))
             }
-            Ok(Answer::Refused(other)) => Err(CreateTopicError::InvalidConfig(other.to_string())),
-            Ok(_) => {
+            Err(CommandError::Refused(other)) => {
+                Err(CreateTopicError::InvalidConfig(other.to_string()))
+            }
+            Ok(()) => {
                 info!(topic = name, topic_id = %TopicId(created.id), partitions = created.partitions, "topic created");
                 tell_unused(&name, created.overrides.keys());
                 Ok(created)
@@ -644,8 +647,8 @@ impl TopicAdmin {
                     epoch: self.highest_epoch(&id),
                 };
                 answers.push(match self.metadata.propose(deletion).await {
-                    Ok(Answer::Refused(_)) => Err(DeleteTopicError::Unknown),
-                    Ok(_) => {
+                    Err(CommandError::Refused(_)) => Err(DeleteTopicError::Unknown),
+                    Ok(()) => {
                         info!(topic_id = %TopicId(id), "topic deleted");
                         Ok(())
                     }

@@ -1,16 +1,17 @@
 //! What failover needs from its broker.
 
 use super::flapping::FlapHistory;
+use crate::command_error::CommandError;
 use crate::leaders::manager::LeadershipManager;
 use crate::leaders::table::LeaderTable;
-use crate::metadata::command::{Answer, Command};
+use crate::metadata::command::Command;
 use crate::metadata::machine::{Metadata, View};
 use crate::metadata_client::MetadataClient;
 use futures_util::future::BoxFuture;
 use logd_base::watch;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::peers::{FailureDetector, PeerState, PeerStates, Peers};
-use logd_replication::raft::{CallError, DiskId, Group, ProposeError};
+use logd_replication::raft::{CallError, DiskId, Group};
 use logd_storage::Disk;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -79,7 +80,7 @@ impl TwoReplicaFailover {
         self.leaders.watch()
     }
 
-    pub(super) fn propose(&self, command: Command) -> BoxFuture<'_, Result<Answer, ProposeError>> {
+    pub(super) fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), CommandError>> {
         self.metadata.propose(command)
     }
 

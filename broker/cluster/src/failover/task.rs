@@ -6,6 +6,7 @@
 use super::host::{TwoReplicaFailover, has_controller};
 use super::rules::{Action, Obstacle, is_granted, may_request, partner};
 use super::status::{action_of, is_concerned};
+use crate::command_error::CommandError;
 use crate::metadata::command::{Command, FailoverEnd, FailoverRequest, PartitionFence, TopicId};
 use crate::metadata::state::{ClusterState, Topic};
 use bytes::Bytes;
@@ -245,7 +246,10 @@ impl TwoReplicaFailoverTask {
         // No deadline: the request may be granted at any later time, so the fences must stand until it is decided.
         loop {
             match timeout(PROPOSAL_TIMEOUT, self.host.propose(command.clone())).await {
-                Ok(Ok(_)) => break,
+                Ok(Ok(())) => break,
+                Ok(Err(CommandError::Refused(why))) => {
+                    break warn!(%why, "the failover request was refused");
+                }
                 Ok(Err(error)) => debug!(%error, "the failover request has no answer"),
                 Err(_) => warn!(
                     partitions = fenced.len(),
@@ -301,7 +305,8 @@ impl TwoReplicaFailoverTask {
         for batch in ends.chunks(BATCH_MAX) {
             let ends = batch.to_vec();
             let proposal = self.host.propose(Command::EndFailovers { ends });
-            if let Ok(Ok(_)) = timeout(PEER_TIMEOUT, proposal).await {
+            // The next round proposes again what is not recorded.
+            if let Ok(Ok(())) = timeout(PEER_TIMEOUT, proposal).await {
                 info!(
                     partitions = batch.len(),
                     "partitions have all their replicas again"

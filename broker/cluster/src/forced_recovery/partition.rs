@@ -6,10 +6,11 @@
 //! Not here: the decision (`rules`), what disks do (`generations`), asking the others (`operator`).
 
 use super::rules::{Choice, Held};
+use crate::command_error::CommandError;
 use crate::data_dir::DataDir;
 use crate::leaders::table::LeaderTable;
 use crate::liveness::BrokerLiveness;
-use crate::metadata::command::{Answer, Command, Forced, Recovery, Refusal, TopicId};
+use crate::metadata::command::{Command, Forced, Recovery, Refusal, TopicId};
 use crate::metadata::recoveries::TERMS_APART;
 use crate::metadata::state::Topic;
 use crate::metadata_client::MetadataClient;
@@ -178,16 +179,9 @@ impl PartitionRecovery {
                 target,
             };
             match self.metadata.propose(Command::Recover(forced)).await {
-                Ok(Answer::Done) => {}
-                Ok(Answer::Refused(Refusal::Recovered { .. })) => {
+                Ok(()) => {}
+                Err(CommandError::Refused(Refusal::Recovered { .. })) => {
                     return Err(RecoverError::Meanwhile);
-                }
-                Ok(other) => {
-                    let why = match other {
-                        Answer::Refused(refusal) => refusal.to_string(),
-                        other => format!("unexpected answer {other:?}"),
-                    };
-                    return Err(RecoverError::Unavailable(why));
                 }
                 Err(error) => return Err(RecoverError::Unavailable(error.to_string())),
             }

@@ -12,7 +12,7 @@ use super::context::{BrokerContext, BrokerSpec};
 use super::file::{MembershipFile, MembershipFileError};
 use crate::identity::NOT_A_MEMBER;
 use crate::lineage::{Lineage, MetadataSuperseded};
-use crate::metadata::command::{Answer, Refusal, UNASSIGNED};
+use crate::metadata::command::{Refusal, UNASSIGNED};
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::machine::{METADATA_LOG, Outgrown};
 use logd_proto::collect::CollectBTree;
@@ -80,8 +80,6 @@ pub enum ClusterStartError {
          cluster's brokers"
     )]
     WitnessWithoutSeeds,
-    #[error("unexpected response from the controller: {0:?}")]
-    Answer(Answer),
 }
 
 /// How this broker enters its cluster.

@@ -6,8 +6,9 @@ use super::discovery::{
     ClusterStartError, SEED_POLL_INTERVAL, StartMode, WAIT_LOG_INTERVAL, log_waiting, open_log,
 };
 use super::file::MembershipFile;
+use crate::command_error::CommandError;
 use crate::lineage::Lineage;
-use crate::metadata::command::{Answer, BrokerInfo, Command, Refusal, UNASSIGNED};
+use crate::metadata::command::{BrokerInfo, Command, Refusal, UNASSIGNED};
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::machine::{Metadata, View};
 use crate::metadata_client::{MetadataClient, PROPOSAL_TIMEOUT, propose_locally};
@@ -114,10 +115,11 @@ async fn ensure_cluster_id(
         return Ok(id.clone());
     }
     let cluster = id.clone();
-    match propose_locally(group, &Command::Found { cluster }).await?.0 {
-        Answer::Refused(Refusal::Founded(existing)) => Ok(existing),
-        Answer::Refused(other) => Err(ClusterStartError::Refused(other)),
-        _ => {
+    match propose_locally(group, &Command::Found { cluster }).await {
+        Err(CommandError::Refused(Refusal::Founded(existing))) => Ok(existing),
+        Err(CommandError::Refused(other)) => Err(ClusterStartError::Refused(other)),
+        Err(CommandError::Unavailable(error)) => Err(error.into()),
+        Ok(()) => {
             info!(cluster_id = id, "cluster bootstrapped");
             Ok(id)
         }
@@ -147,21 +149,19 @@ pub(crate) async fn register(
         await_handshake(context).await;
         context.identity.begin_registration();
         loop {
-            match metadata
-                .propose_indexed(&Command::registration(info.clone(), spec.witness))
-                .await
-            {
-                Ok((Answer::Registered { .. }, index)) => break index,
+            match metadata.register(info.clone(), spec.witness).await {
+                Ok(registration) => break registration.index,
                 // Not final: the refusal may come from local metadata that is still being replayed.
-                Ok((Answer::Refused(Refusal::AboveLevel(why)), _)) => log_waiting(
+                Err(CommandError::Refused(Refusal::AboveLevel(why))) => log_waiting(
                     &mut logged_at,
                     &format!(
                         "the feature level of witnesses, or a start without --witness ({why})"
                     ),
                 ),
-                Ok((Answer::Refused(why), _)) => return Err(ClusterStartError::Refused(why)),
-                Ok((other, _)) => return Err(ClusterStartError::Answer(other)),
-                Err(ProposeError::Stopped(why)) => return Err(ProposeError::Stopped(why).into()),
+                Err(CommandError::Refused(why)) => return Err(ClusterStartError::Refused(why)),
+                Err(CommandError::Unavailable(error @ ProposeError::Stopped(_))) => {
+                    return Err(error.into());
+                }
                 Err(error) => log_waiting(
                     &mut logged_at,
                     &format!("a majority of the metadata quorum ({error})"),

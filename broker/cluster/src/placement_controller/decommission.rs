@@ -3,7 +3,7 @@
 use super::problems::{PlacementProblem, PlacementProblemKind};
 use crate::leaders::manager::LeadershipManager;
 use crate::leaders::table::LeaderTable;
-use crate::metadata::command::{Answer, Command, Duty};
+use crate::metadata::command::{Command, Duty};
 use crate::metadata::placement::PlacementObstacle;
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
@@ -75,14 +75,10 @@ impl Decommissioner {
             && state.partitions_on(node) == 0
             && !self.is_member_anywhere(&state, broker.replica)
         {
-            match self
-                .metadata
+            self.metadata
                 .propose(Command::RemoveBroker { node })
-                .await?
-            {
-                Answer::Done => info!(node, "a broker was decommissioned"),
-                answer => debug!(node, ?answer, "a broker's removal was refused"),
-            }
+                .await?;
+            info!(node, "a broker was decommissioned");
         }
         Ok(Vec::new())
     }
@@ -100,7 +96,16 @@ impl Decommissioner {
                 partitions = moves.len(),
                 "moving partitions off a broker"
             );
-            self.metadata.propose(Command::SetTargets { moves }).await?;
+            let command = Command::SetTargets { moves };
+            for why in self
+                .metadata
+                .propose_moves(command)
+                .await?
+                .into_iter()
+                .filter_map(Result::err)
+            {
+                debug!(node, %why, "a move was refused, and will be planned again");
+            }
         }
         Ok(blocked)
     }

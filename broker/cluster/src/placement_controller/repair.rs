@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use tracing::info;
+use tracing::{debug, info};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -115,9 +115,16 @@ impl PlacementRepairer {
                 partitions = repairs.len(),
                 "repairing the placement of replicas"
             );
-            self.metadata
-                .propose(Command::RepairTargets { repairs })
-                .await?;
+            let command = Command::RepairTargets { repairs };
+            for why in self
+                .metadata
+                .propose_moves(command)
+                .await?
+                .into_iter()
+                .filter_map(Result::err)
+            {
+                debug!(%why, "a repair was refused, and will be planned again");
+            }
         }
         Ok(())
     }

@@ -250,7 +250,7 @@ impl ReassignmentTask {
         }
         let partitions = over.len();
         match self.metadata.propose(Command::MovesOver { over }).await {
-            Ok(_) => info!(partitions, "reassignments completed"),
+            Ok(()) => info!(partitions, "reassignments completed"),
             Err(error) => debug!(%error, "cannot record completed reassignments; retrying later"),
         }
     }

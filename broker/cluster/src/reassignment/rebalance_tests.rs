@@ -178,7 +178,7 @@ proptest! {
             prop_assert_ne!(old, new);
         }
         let answer = after.apply(Command::SetTargets { moves: moves.clone() });
-        let refused = matches!(answer, crate::Answer::Moves { refused } if refused.iter().any(Option::is_some));
+        let refused = matches!(answer, crate::metadata::command::Answer::Moves { refused } if refused.iter().any(Option::is_some));
         prop_assert!(!refused);
         after.apply(Command::MovesOver { over: moves });
         prop_assert_eq!(plan(&after, &alive, 0), vec![]);

@@ -5,13 +5,15 @@
 use super::world::{Event, World};
 use crate::workloads::producer::Producer;
 use crate::workloads::reader::Reader;
-use logd::cluster::{Answer, Command, TopicRecord};
+use logd::cluster::{Command, Move, TopicRecord};
+use logd::node::Member;
 use logd::partition::Partition;
 use logd_proto::Uuid;
 use logd_storage::LogKey;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// The standard cluster has one topic of one partition for each cleanup policy.
 pub const PARTITIONS: u32 = 3;
@@ -128,7 +130,7 @@ impl World {
                     .overrides
                     .insert("logd.single.copy.enable".into(), "true".into());
             }
-            assert_eq!(self.propose(0, Command::CreateTopic(topic))?, Answer::Done);
+            self.propose(0, Command::CreateTopic(topic))?;
         }
         Ok(())
     }
@@ -140,16 +142,34 @@ impl World {
     }
 
     /// Commits a metadata command through `broker`.
-    pub fn propose(&mut self, broker: usize, command: Command) -> Result<Answer, String> {
+    pub fn propose(&mut self, broker: usize, command: Command) -> Result<(), String> {
+        self.call(broker, |member| async move {
+            member.cluster.metadata.propose(command).await
+        })?
+        .map_err(|error| error.to_string())
+    }
+
+    /// Starts reassignments through `broker`.
+    pub fn set_targets(&mut self, broker: usize, moves: Vec<Move>) -> Result<(), String> {
+        let command = Command::SetTargets { moves };
+        let results = self.call(broker, |member| async move {
+            member.cluster.metadata.propose_moves(command).await
+        })?;
+        let mut results = results.map_err(|error| error.to_string())?.into_iter();
+        results.try_for_each(|result| result.map_err(|why| why.to_string()))
+    }
+
+    /// Runs a task on a broker, and the simulation until it has ended.
+    pub fn call<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &mut self,
+        broker: usize,
+        task: impl FnOnce(Arc<Member>) -> F,
+    ) -> Result<T, String> {
         self.step_until("a broker's start", |world| {
             world.brokers[broker].member().is_some()
         })?;
-        let mut answer = self.brokers[broker]
-            .spawn(|member| async move { member.cluster.metadata.propose(command).await });
-        self.step_until("a proposal", |_| !answer.is_empty())?;
-        answer
-            .try_recv()
-            .expect("an answer")
-            .map_err(|error| error.to_string())
+        let mut output = self.brokers[broker].spawn(task);
+        self.step_until("a call", |_| !output.is_empty())?;
+        Ok(output.try_recv().expect("an output"))
     }
 }

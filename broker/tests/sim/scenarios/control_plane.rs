@@ -70,7 +70,7 @@ fn a_power_cut_brings_back_no_marker_file_of_a_deleted_topic() -> Result<(), Str
             partition: 0,
             target: Some(vec![world.node_id(0)]),
         }];
-        world.propose(0, Command::SetTargets { moves })?;
+        world.set_targets(0, moves)?;
         world.settle()?;
         world.untrack(0);
         world.propose(

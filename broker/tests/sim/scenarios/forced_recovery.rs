@@ -7,7 +7,7 @@ use crate::harness::injected_bugs::rewrite_metadata;
 use crate::harness::seeds::seeds;
 use crate::harness::topics::{PARTITIONS, standard_topic};
 use crate::harness::world::World;
-use logd::cluster::{Command, Forced, METADATA_TOPIC, Recovery};
+use logd::cluster::{Command, Forced, METADATA_TOPIC, Recovery, Refusal};
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_storage::TermStart;
@@ -39,7 +39,8 @@ fn recover(seed: u64) -> Result<World, String> {
             recovery,
             target: vec![world.node_id(SURVIVOR)],
         };
-        world.propose(1, Command::Recover(forced))?;
+        let refusal = Refusal::Recovered { now: 0 }.to_string();
+        assert_eq!(world.propose(1, Command::Recover(forced)), Err(refusal));
     }
     world.net.rewrite = Some(Box::new(hide_recovery));
     world.restart(SURVIVOR)?;

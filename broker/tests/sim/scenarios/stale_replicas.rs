@@ -83,14 +83,7 @@ impl Scenario {
             partition: 0,
             target: target.clone(),
         });
-        self.world
-            .propose(
-                brokers[0],
-                Command::SetTargets {
-                    moves: moves.collect(),
-                },
-            )
-            .map(drop)
+        self.world.set_targets(brokers[0], moves.collect())
     }
 
     /// Leaves the other broker down.

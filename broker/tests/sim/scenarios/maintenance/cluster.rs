@@ -4,7 +4,7 @@ use crate::harness::broker::Broker;
 use crate::harness::world::World;
 use crate::workloads::settings::LEARNER_THROTTLE;
 use crate::workloads::steady_producer::{SteadyProducer, append, batch_of};
-use logd::cluster::{Alteration, Answer, Command, ConfigChange, Move, TopicId, TopicRecord};
+use logd::cluster::{Alteration, Command, ConfigChange, Move, TopicId, TopicRecord};
 use logd::node::Member;
 use logd_proto::Uuid;
 use logd_storage::LogKey;
@@ -91,11 +91,11 @@ impl ScriptedCluster {
         output.try_recv().expect("a response")
     }
 
-    pub fn propose(&mut self, command: Command) -> Answer {
+    pub fn propose(&mut self, command: Command) {
         self.call(0, |member| async move {
             member.cluster.metadata.propose(command).await
         })
-        .expect("the step succeeds")
+        .expect("the step succeeds");
     }
 
     /// Creates a topic that the first of `brokers` leads, and returns the numbers of its partitions.
@@ -112,7 +112,7 @@ impl ScriptedCluster {
                 vec![nodes; count as usize],
             )
         };
-        assert_eq!(self.propose(Command::CreateTopic(topic)), Answer::Done);
+        self.propose(Command::CreateTopic(topic));
         for partition in 0..count {
             self.world.track(
                 first + partition,
@@ -171,7 +171,7 @@ impl ScriptedCluster {
             }
         });
         let moves = moves.collect();
-        self.propose(Command::SetTargets { moves });
+        self.world.set_targets(0, moves).expect("the moves start");
     }
 
     pub fn throttle(&mut self, bytes_per_second: u64) {
