@@ -108,18 +108,17 @@ fn mappable_segments() -> usize {
     limit.trim().parse().unwrap_or(usize::MAX) / 6
 }
 
-/// Whether the disk takes new client data.
-pub(super) fn room_on(disk: &Disk) -> crate::raft::Room {
-    let disk = disk.clone();
-    Arc::new(move || disk.space().accepting)
-}
-
-/// Whether a disk that takes no new client data has half of its reserve left.
-pub(super) fn spare_on(disk: &Disk, reserve_bytes: u64) -> crate::raft::Room {
+/// What the disk's free space allows followers to accept.
+pub(super) fn space_probe(disk: &Disk, reserve_bytes: u64) -> crate::raft::SpaceProbe {
     let disk = disk.clone();
     Arc::new(move || {
         let space = disk.space();
-        space.poisoned.is_none() && space.free_bytes > reserve_bytes / 2
+        crate::raft::DiskSpace {
+            is_full: !space.accepting,
+            // Uploads of objects stop at twice the reserve, so only a replica that catches up gets this far.
+            is_low: space.free_bytes < reserve_bytes.saturating_add(reserve_bytes / 2),
+            has_reserve: space.poisoned.is_none() && space.free_bytes > reserve_bytes / 2,
+        }
     })
 }
 

@@ -1,6 +1,6 @@
 //! Joins the cluster and opens this broker's replicas.
 
-use super::disk::{room_on, spare_on, watch_room};
+use super::disk::{space_probe, watch_room};
 use super::member::Member;
 use super::ports::{Ports, RpcPort, stopped};
 use super::vitals::vitals;
@@ -137,9 +137,8 @@ impl JoiningBroker {
         let exchange = Exchange::new(
             Arc::new(move |disk| heartbeats.has_heartbeat_from(disk)),
             Arc::new(move || checked.is_done()),
-            room_on(disk),
+            space_probe(disk, config.storage.reserve_bytes),
         );
-        let exchange = exchange.with_spare(spare_on(disk, config.storage.reserve_bytes));
         let exchange = exchange.with_catch_up_limits(ReceiverLimits::of(
             disk,
             config.storage.tail_budget_bytes as u64,

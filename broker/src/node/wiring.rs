@@ -42,11 +42,8 @@ pub(super) fn advertised_rpc(config: &Config, bound: &Bound) -> String {
 pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecOf {
     let (links, clock) = (member.links.clone(), member.clock.clone());
     let detector = Arc::new(member.peers.detector().clone());
-    // Uploads stop at twice the reserve, so only a replica that catches up gets this far.
-    let (disk, reserve) = (member.disk.clone(), member.config.storage.reserve_bytes);
-    let headroom = Arc::new(move || disk.space().free_bytes >= reserve.saturating_add(reserve / 2));
     let mut object_links = links.clone();
-    object_links.exchange = object_links.exchange.with_headroom(headroom);
+    object_links.exchange = object_links.exchange.yielding_space();
     let settings = member.settings.clone();
     let now = settings.clone();
     let producer_expiration_ms: crate::partition::Expiration =

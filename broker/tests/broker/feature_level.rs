@@ -154,7 +154,7 @@ async fn come(
             let stale_disk_check = stale_disk_check.clone();
             Arc::new(move || stale_disk_check.is_done())
         },
-        Arc::new(|| true),
+        Arc::new(Default::default),
     );
     let served = PeerServerContext {
         handler: requests.clone(),

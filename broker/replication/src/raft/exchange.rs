@@ -12,19 +12,18 @@
 use super::candidacy::{Candidacy, FENCED, Vetted};
 use super::catch_up::{CatchUpReceiver, CreditUse, ReceiverLimits};
 use super::files::{Inbox, Travelling};
+use super::flow_control::{Admission, DiskSpace, DiskState, FullDisks, SpaceProbe, needs_space};
 use super::handle::RaftHandle;
 use super::parcels::Parcels;
 use super::progress::ReplicationProgress;
 use super::role::RoleCell;
-use super::room::{
-    FullDisks, Gate, NO_HEADROOM, NO_ROOM, TOO_FAST, id_of, needs_room, taken_up_to,
-};
 use super::runtime::{Scheduler, off_the_loop};
 use super::snapshot_install::install_snapshot;
 use super::types::{DiskId, Timers};
 use super::vote::vote_ignoring_lease;
-use super::wire;
+use super::wire::{self, id_of};
 use futures_util::future::BoxFuture;
+use logd_proto::rpc::v1::append_response::Outcome;
 use logd_proto::rpc::v1::credit_response::Status;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{self as rpc, GroupMessage};
@@ -34,16 +33,13 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Whether a disk's broker has been heard a moment ago.
 pub type Hears = Arc<dyn Fn(DiskId) -> bool + Send + Sync>;
 
 /// Whether this process was paused until a moment ago.
 pub type JustResumed = Arc<dyn Fn() -> bool + Send + Sync>;
-
-/// Whether the disk takes new client data.
-pub type Room = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// The fields of a `GroupSpec` that decide which messages the group accepts.
 #[derive(Clone, Copy)]
@@ -62,9 +58,8 @@ pub struct Exchange {
     pub(super) hears: Hears,
     just_resumed: JustResumed,
     vetted: Vetted,
-    room: Room,
-    spare: Room,
-    headroom: Option<Room>,
+    space: SpaceProbe,
+    yields_space: bool,
     catch_up: Arc<CatchUpReceiver>,
     pub(super) full: FullDisks,
     pub(super) scheduler: Arc<Scheduler>,
@@ -77,33 +72,26 @@ impl std::fmt::Debug for Exchange {
 }
 
 impl Exchange {
-    pub fn new(hears: Hears, vetted: Vetted, room: Room) -> Self {
+    pub fn new(hears: Hears, vetted: Vetted, space: SpaceProbe) -> Self {
         Self {
             groups: Arc::default(),
             parcels: Parcels::default(),
             hears,
             just_resumed: Arc::new(|| false),
             vetted,
-            room,
-            spare: Arc::new(|| false),
-            headroom: None,
+            space,
+            yields_space: false,
             catch_up: CatchUpReceiver::new(ReceiverLimits::default()),
             full: FullDisks::default(),
             scheduler: Arc::default(),
         }
     }
 
-    /// `spare`: whether a disk without room may still take records that stand in the way of something else.
+    /// The groups that are opened through the result reject records while space is low, before the disk is full.
     #[must_use]
-    pub fn with_spare(self, spare: Room) -> Self {
-        Self { spare, ..self }
-    }
-
-    /// The groups that are opened through the result take records from their leaders only while there is `headroom`.
-    #[must_use]
-    pub fn with_headroom(self, headroom: Room) -> Self {
+    pub fn yielding_space(self) -> Self {
         Self {
-            headroom: Some(headroom),
+            yields_space: true,
             ..self
         }
     }
@@ -127,7 +115,7 @@ impl Exchange {
 
     /// A disk's ping says that it is neither full nor slow.
     pub fn keeps_up(&self, disk: DiskId) {
-        self.full.keeps_up(disk);
+        self.full.on_healthy(disk);
     }
 
     pub(super) fn open(
@@ -150,10 +138,10 @@ impl Exchange {
             role,
             timers: spec.timers,
             hears: self.hears.clone(),
-            room: spec.client_data.then(|| self.room.clone()),
-            spare: self.spare.clone(),
-            headroom: self.headroom.clone(),
-            gate: Gate::default(),
+            space: self.space.clone(),
+            has_client_data: spec.client_data,
+            yields_space: self.yields_space,
+            rejected_index: AtomicU64::new(0),
             catch_up: self.catch_up.clone(),
             may_have_credit: AtomicBool::new(false),
             progress,
@@ -247,12 +235,12 @@ struct GroupEndpoint {
     candidacy: Candidacy,
     timers: Timers,
     hears: Hears,
-    /// Set for groups of clients' records: they wait while the disk is full. The broker's own
-    /// records go on.
-    room: Option<Room>,
-    spare: Room,
-    headroom: Option<Room>,
-    gate: Gate,
+    space: SpaceProbe,
+    /// The broker's own records are accepted by a full disk too.
+    has_client_data: bool,
+    yields_space: bool,
+    /// The highest index from which an append was rejected.
+    rejected_index: AtomicU64,
     catch_up: Arc<CatchUpReceiver>,
     /// Keeps live traffic off the lock of `catch_up`.
     may_have_credit: AtomicBool,
@@ -289,24 +277,49 @@ impl GroupEndpoint {
         is_superseded.then_some("a failover or forced recovery has ended this leader's term")
     }
 
-    fn has_room(&self) -> bool {
-        self.room.as_ref().is_none_or(|room| room())
+    /// Credit limits the memory that is used, so only appends without it can find the disk overloaded.
+    fn disk_state(&self, checks_load: bool) -> DiskState {
+        if !self.has_client_data && !self.yields_space {
+            return DiskState::default();
+        }
+        let space = (self.space)();
+        DiskState {
+            space: DiskSpace {
+                is_full: space.is_full && self.has_client_data,
+                is_low: space.is_low && self.yields_space,
+                ..space
+            },
+            is_overloaded: checks_load
+                && self.has_client_data
+                && self.candidacy.log.should_refuse_append(),
+        }
     }
 
-    fn has_headroom(&self) -> bool {
-        self.headroom.as_ref().is_none_or(|headroom| headroom())
-    }
-
-    /// Why the disk takes no records now, if it does not. Their leader sends them again.
-    fn obstacle(&self) -> Option<&'static str> {
-        if !self.has_room() {
-            return Some(NO_ROOM);
+    fn admit(&self, kind: &Kind, has_credit: bool) -> Admission {
+        match kind {
+            Kind::Append(request) if request.entries.iter().any(needs_space) => {
+                let admission = self.disk_state(!has_credit).admit(
+                    &request.entries,
+                    |entry| needs_space(entry) && !self.holds(id_of(entry)),
+                    |first| {
+                        self.rejected_index.fetch_max(first.index, Ordering::AcqRel) >= first.index
+                    },
+                );
+                if admission != Admission::Accept {
+                    self.progress
+                        .note_deferred(request.committed.map_or(0, |id| id.index));
+                }
+                admission
+            }
+            Kind::EntryPiece(piece) if piece.entry.is_some_and(|id| self.holds(id)) => {
+                Admission::Accept
+            }
+            Kind::Piece(_) | Kind::EntryPiece(_) => self
+                .disk_state(false)
+                .reject_reason()
+                .map_or(Admission::Accept, Admission::Reject),
+            _ => Admission::Accept,
         }
-        if !self.has_headroom() {
-            return Some(NO_HEADROOM);
-        }
-        let is_swamped = self.room.is_some() && self.candidacy.log.should_refuse_append();
-        is_swamped.then_some(TOO_FAST)
     }
 
     async fn grant_credit(
@@ -319,18 +332,14 @@ impl GroupEndpoint {
             return credit_response(Status::Granted);
         }
         self.inbox.touch();
-        let has_room = self.has_room();
-        if !has_room || !self.has_headroom() {
+        let disk = self.disk_state(false);
+        if let Some(reason) = disk.reject_reason() {
             return rpc::CreditResponse {
-                has_reserve: !request.learner && (self.spare)(),
-                ..credit_response(if has_room {
-                    Status::LowSpace
-                } else {
-                    Status::DiskFull
-                })
+                has_reserve: !request.learner && disk.space.has_reserve,
+                ..credit_response(reason.credit_status())
             };
         }
-        if request.learner && self.room.is_some() && !self.catch_up.has_space_for_learners() {
+        if request.learner && self.has_client_data && !self.catch_up.has_space_for_learners() {
             return credit_response(Status::LowSpace);
         }
         let Some(bytes) = self.catch_up.acquire(self.key, leader, request).await else {
@@ -358,13 +367,6 @@ impl GroupEndpoint {
         Some(Box::new(credit))
     }
 
-    /// Leaves of an append what the disk takes all the same. Returns the last entry that is left, if there is one.
-    fn cut(&self, request: &mut rpc::AppendRequest, why: &str) -> Option<rpc::LogId> {
-        let is_new = |entry: &rpc::Entry| needs_room(entry) && !self.holds(id_of(entry));
-        let spare = || why != TOO_FAST && (self.spare)();
-        self.gate.cut(request, is_new, spare)
-    }
-
     /// Whether an entry is here: a new leader sends some again until it knows what each replica has.
     fn holds(&self, id: rpc::LogId) -> bool {
         let (log, id) = (&self.candidacy.log, wire::entry_id_in(id));
@@ -389,27 +391,17 @@ impl GroupEndpoint {
         if let Some(why) = self.leader_refusal(&kind) {
             return Box::pin(std::future::ready(Kind::Refused(why.into())));
         }
-        let mut cut = None;
+        let admission = self.admit(&kind, credit.is_some());
+        if let Admission::Reject(reason) = admission {
+            return Box::pin(std::future::ready(Kind::Refused(reason.message().into())));
+        }
+        let mut accepted_up_to = None;
         match &mut kind {
-            Kind::Append(request) if request.entries.iter().any(needs_room) => {
-                if let Some(why) = self
-                    .obstacle()
-                    .filter(|why| credit.is_none() || *why != TOO_FAST)
-                {
-                    let commit_index = request.committed.map_or(0, |id| id.index);
-                    self.progress.note_deferred(commit_index);
-                    cut = self.cut(request, why);
-                    if cut.is_none() {
-                        return Box::pin(std::future::ready(Kind::Refused(why.into())));
-                    }
+            Kind::Append(request) => {
+                if let Admission::Prefix { count } = admission {
+                    request.entries.truncate(count);
+                    accepted_up_to = request.entries.last().map(id_of);
                 }
-            }
-            Kind::EntryPiece(piece) if piece.entry.is_some_and(|id| self.holds(id)) => {}
-            Kind::Piece(_) | Kind::EntryPiece(_) if !self.has_room() => {
-                return Box::pin(std::future::ready(Kind::Refused(NO_ROOM.into())));
-            }
-            Kind::Piece(_) | Kind::EntryPiece(_) if !self.has_headroom() => {
-                return Box::pin(std::future::ready(Kind::Refused(NO_HEADROOM.into())));
             }
             Kind::Vote(request) => {
                 if let Some(why) = self.refusal(request) {
@@ -440,11 +432,13 @@ impl GroupEndpoint {
             if is_vote && self.role.fences() != fences {
                 return Kind::Refused(FENCED.into());
             }
-            let answer = answer.unwrap_or_else(Kind::Refused);
-            match cut {
-                Some(last) => taken_up_to(last, answer),
-                None => answer,
+            let mut answer = answer.unwrap_or_else(Kind::Refused);
+            if let (Some(last), Kind::Appended(response)) = (accepted_up_to, &mut answer)
+                && matches!(response.outcome, Some(Outcome::Success(_)))
+            {
+                response.outcome = Some(Outcome::Partial(last));
             }
+            answer
         })
     }
 }
@@ -534,6 +528,7 @@ impl GroupEndpoint {
 mod tests {
     use super::super::test_entries::{follower, to_follower};
     use super::*;
+    use crate::raft::flow_control::RejectReason;
     use crate::test_support::{disk_options, records};
     use logd_storage::vfs::SimFs;
     use logd_storage::{Disk, DiskOptions, LogOptions, Pump};
@@ -554,7 +549,11 @@ mod tests {
             };
             disk.open_log(key, LogOptions::default()).unwrap()
         };
-        let exchange = Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
+        let exchange = Exchange::new(
+            Arc::new(|_| false),
+            Arc::new(|| true),
+            Arc::new(Default::default),
+        );
         let group = follower(&exchange, log_of(0)).await;
         // A message without a vote is refused for that, if it gets so far.
         let refusal = async |entries: Vec<rpc::Entry>| {
@@ -568,15 +567,22 @@ mod tests {
             }
         };
         let record = || vec![rpc::Entry::default()];
-        assert_ne!(refusal(record()).await, TOO_FAST);
+        assert_ne!(refusal(record()).await, RejectReason::Overloaded.message());
         let other = log_of(1);
         other
             .append(records(1, 0..1_000), Box::new(|_| {}))
             .unwrap();
-        assert_eq!(refusal(record()).await, TOO_FAST);
-        assert_ne!(refusal(Vec::new()).await, TOO_FAST);
+        assert_eq!(refusal(record()).await, RejectReason::Overloaded.message());
+        assert_ne!(
+            refusal(Vec::new()).await,
+            RejectReason::Overloaded.message()
+        );
         while disk.pump() {}
-        assert_ne!(refusal(record()).await, TOO_FAST, "all is written");
+        assert_ne!(
+            refusal(record()).await,
+            RejectReason::Overloaded.message(),
+            "all is written"
+        );
         group.close().await;
     }
 
@@ -595,7 +601,11 @@ mod tests {
             };
             disk.open_log(key, LogOptions::default()).unwrap()
         });
-        let exchange = Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
+        let exchange = Exchange::new(
+            Arc::new(|_| false),
+            Arc::new(|| true),
+            Arc::new(Default::default),
+        );
         let _groups = (
             follower(&exchange, light).await,
             follower(&exchange, heavy.clone()).await,
@@ -614,7 +624,10 @@ mod tests {
                 partition,
                 ..to_follower(append)
             });
-            assert_eq!(response.await == Kind::Refused(TOO_FAST.into()), is_refused);
+            assert_eq!(
+                response.await == Kind::Refused(RejectReason::Overloaded.message().into()),
+                is_refused
+            );
         }
     }
 }

@@ -88,7 +88,7 @@ async fn copy(
         to: 2,
         uses_credit,
         throttle: Throttle::new(0),
-        full_disks: Default::default(),
+        flow: Arc::default(),
         progress: Arc::new(ReplicationProgress::new(
             Arc::downgrade(&transport),
             None,

@@ -299,7 +299,11 @@ mod tests {
             client_data: false,
             links: Links {
                 transport: Arc::new(Alone),
-                exchange: Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true)),
+                exchange: Exchange::new(
+                    Arc::new(|_| false),
+                    Arc::new(|| true),
+                    Arc::new(Default::default),
+                ),
                 throttle: Throttle::new(0),
             },
             on_role: Arc::new(|_| {}),

@@ -134,7 +134,6 @@ impl<A: Apply> Group<A> {
             key,
             generation: spec.generation,
             transport: spec.links.transport.clone(),
-            exchange: spec.links.exchange.clone(),
             throttle: spec.links.throttle.clone(),
             candidacy: spec.links.exchange.candidacy(role.clone(), log.clone()),
             log: log.clone(),

@@ -75,7 +75,13 @@ impl TestCluster {
     /// Voters 1 to `N`, led by the first.
     async fn start<const N: usize>(timers: Timers) -> (Arc<Self>, [Group<Deaf>; N]) {
         super::seed_randomness(1);
-        let exchange = || Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
+        let exchange = || {
+            Exchange::new(
+                Arc::new(|_| false),
+                Arc::new(|| true),
+                Arc::new(Default::default),
+            )
+        };
         let replicas = (1..=N as u64).map(|id| (id, (exchange(), simulated_log())));
         let cluster = Arc::new(Self {
             timers,

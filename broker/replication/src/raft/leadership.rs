@@ -128,7 +128,7 @@ impl<A: Apply> Group<A> {
     /// Whether records could not be committed now, as a majority of the voters has no room for them.
     pub fn lacks_room(&self) -> bool {
         let full = &self.exchange.full;
-        !full.is_empty() && !self.has_majority(|voter| !full.has(voter))
+        !full.is_empty() && !self.has_majority(|voter| !full.contains(voter))
     }
 
     /// The most up-to-date of the other voters that pass. One that lacks entries and had no room for
@@ -149,7 +149,8 @@ impl<A: Apply> Group<A> {
             loop {
                 let members = self.members();
                 let others = members.voters.iter().filter(|v| **v != self.replica);
-                let may_lead = |v: &DiskId| members.lag(*v) == 0 || !self.exchange.full.has(*v);
+                let may_lead =
+                    |v: &DiskId| members.lag(*v) == 0 || !self.exchange.full.contains(*v);
                 let passing: Vec<_> = others.copied().filter(|v| passes(*v)).collect();
                 let ready = passing.iter().copied().filter(may_lead);
                 let heir = ready.min_by_key(|v| (members.lag(*v), rank(v)));

@@ -70,7 +70,13 @@ impl Replicas {
                 }
             });
         }
-        let exchange = |_| Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
+        let exchange = |_| {
+            Exchange::new(
+                Arc::new(|_| false),
+                Arc::new(|| true),
+                Arc::new(Default::default),
+            )
+        };
         let transport = Arc::new(DirectTransport(std::array::from_fn(exchange)));
         let mut groups = Vec::new();
         for ((disk, exchange), id) in disks.iter().zip(&transport.0).zip(1..) {

@@ -13,7 +13,6 @@ mod stream;
 use super::candidacy::Candidacy;
 use super::catch_up::ReplicaLink;
 use super::commit_delay::CommitDelay;
-use super::exchange::Exchange;
 use super::lane::LaneSelector;
 use super::pipeline::pipeline;
 use super::progress::ReplicationProgress;
@@ -55,7 +54,6 @@ pub(super) struct Network {
     pub generation: u32,
     pub transport: Arc<dyn Transport>,
     pub candidacy: Candidacy,
-    pub exchange: Exchange,
     pub throttle: Throttle,
     pub log: Log,
     pub progress: Arc<ReplicationProgress>,
@@ -80,7 +78,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
                 uses_credit: self.uses_credit,
                 transport: self.transport.clone(),
                 throttle: self.throttle.clone(),
-                full_disks: self.exchange.full.clone(),
+                flow: self.progress.open_flow(target),
                 progress: self.progress.clone(),
                 log: self.log.clone(),
                 unthrottled_bytes: AtomicU64::new(0),
@@ -88,7 +86,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             },
             from: self.replica,
             candidacy: self.candidacy.clone(),
-            was_refused: AtomicBool::new(false),
             delays_commits: self.delays_commits.clone(),
             is_late: AtomicBool::new(false),
             lanes: LaneSelector::default(),
@@ -102,14 +99,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             ..self.new_client(target, node).await
         }
     }
-}
-
-/// Between the tries of a replica that takes nothing.
-fn pauses(lacks_space: impl Fn() -> bool) -> impl Iterator<Item = Duration> {
-    std::iter::repeat_with(move || match lacks_space() {
-        true => TRY_FULL_AGAIN,
-        false => TRY_AGAIN,
-    })
 }
 
 impl RaftNetworkV2<TypeConfig> for Peer {
@@ -208,7 +197,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 
     fn backoff(&self) -> Option<Backoff> {
         let (progress, to) = (self.link.progress.clone(), self.link.to);
-        Some(Backoff::new(pauses(move || progress.lacks_space(to))))
+        let pause = move || match progress.lacks_space(to) {
+            true => TRY_FULL_AGAIN,
+            false => TRY_AGAIN,
+        };
+        Some(Backoff::new(std::iter::repeat_with(pause)))
     }
 }
 
@@ -218,23 +211,5 @@ fn as_streaming(error: RPCError<TypeConfig>) -> StreamingError<TypeConfig> {
         RPCError::Unreachable(e) => StreamingError::Unreachable(e),
         RPCError::Network(e) => StreamingError::Network(e),
         other => StreamingError::Network(NetworkError::new(&io::Error::other(other.to_string()))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::room::FullDisks;
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn who_has_no_room_is_sent_records_less_often_until_it_may_have_some() {
-        let full = FullDisks::default();
-        let mut pauses = pauses(|| full.has(7));
-        assert_eq!(pauses.next(), Some(TRY_AGAIN));
-        full.note(7);
-        assert_eq!(pauses.next(), Some(TRY_FULL_AGAIN));
-        tokio::time::advance(Duration::from_secs(2)).await;
-        full.keeps_up(7);
-        assert_eq!(pauses.next(), Some(TRY_AGAIN));
     }
 }

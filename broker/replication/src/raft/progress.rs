@@ -1,6 +1,6 @@
 //! A group's members, and how far its leader has replicated to each.
 
-use super::room::FullDisks;
+use super::flow_control::{FollowerEvent, FollowerState, FullDisks, RejectReason};
 use super::sync_state::{FollowerSample, SyncState, SyncTracker};
 use super::transport::Transport;
 use super::types::{DiskId, TypeConfig};
@@ -11,7 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::time::Instant;
 
 /// A group's members as its leader has them.
@@ -93,13 +93,24 @@ impl Members {
     }
 }
 
-/// What the replication task reports about a member that is catching up.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct CopyState {
-    /// The member's broker has refused the last request for credit, for lack of disk space.
-    pub lacks_space: bool,
+/// One follower's state, shared by the tasks that send to it. It ends with them.
+#[derive(Default)]
+pub(super) struct FollowerFlow {
+    state: Mutex<FollowerState>,
     /// The part of a snapshot's files that was sent. The matched index does not show it.
-    pub file_bytes_sent: u64,
+    pub file_bytes_sent: AtomicU64,
+}
+
+impl FollowerFlow {
+    pub fn state(&self) -> FollowerState {
+        *self.state.lock()
+    }
+
+    pub fn apply(&self, event: FollowerEvent) -> FollowerState {
+        let mut state = self.state.lock();
+        *state = state.after(event);
+        *state
+    }
 }
 
 /// Why a group has learners.
@@ -116,7 +127,6 @@ pub enum LearnerPurpose {
 struct FollowerProgress {
     disk: DiskId,
     sync: SyncTracker,
-    copy: CopyState,
 }
 
 #[derive(Default)]
@@ -141,6 +151,7 @@ pub struct ReplicationProgress {
     deferred_index: AtomicU64,
     /// Locked before the metrics, so that samples are applied in order.
     current: Mutex<TermProgress>,
+    flows: Mutex<Vec<(DiskId, Weak<FollowerFlow>)>>,
 }
 
 impl ReplicationProgress {
@@ -155,6 +166,7 @@ impl ReplicationProgress {
             full_disks,
             log,
             current: Mutex::default(),
+            flows: Mutex::default(),
             deferred_index: AtomicU64::new(0),
         }
     }
@@ -210,16 +222,18 @@ impl ReplicationProgress {
                         true => SyncState::Inherited,
                         false => SyncState::OutOfSync,
                     };
-                    let (sync, copy) = (SyncTracker::new(initial, sample), CopyState::default());
-                    followers.push(FollowerProgress { disk, sync, copy });
+                    let sync = SyncTracker::new(initial, sample);
+                    followers.push(FollowerProgress { disk, sync });
                     followers.len() - 1
                 });
             if inherited_isr.0 == term && !inherited_isr.1.contains(&disk) {
                 followers[at].sync.disinherit();
             }
             let state = followers[at].sync.update(sample, now);
-            if state == SyncState::CaughtUp {
-                followers[at].copy = CopyState::default();
+            if state == SyncState::CaughtUp
+                && let Some(flow) = self.flow(disk)
+            {
+                flow.apply(FollowerEvent::NotBlocked);
             }
             members.sync.insert(disk, state);
         }
@@ -243,7 +257,10 @@ impl ReplicationProgress {
     pub fn remaining_bytes(&self, members: &Members, disk: DiskId) -> u64 {
         let matched = members.matched.get(&disk).copied().unwrap_or(0);
         let lacking = bytes_after(&self.log.segments(), self.log.bounds().first_index, matched);
-        lacking.saturating_sub(self.with_copy(disk, |copy| copy.file_bytes_sent))
+        let sent = self
+            .flow(disk)
+            .map(|flow| flow.file_bytes_sent.load(Ordering::Relaxed));
+        lacking.saturating_sub(sent.unwrap_or(0))
     }
 
     /// Whether this follower lacks committed entries that it has refused, or that its leader has reported as late.
@@ -259,24 +276,40 @@ impl ReplicationProgress {
 
     /// Whether the copy to a member waits for disk space.
     pub fn lacks_space(&self, disk: DiskId) -> bool {
-        self.is_full(disk) || self.with_copy(disk, |copy| copy.lacks_space)
+        self.is_full(disk)
+            || self
+                .flow(disk)
+                .is_some_and(|flow| flow.state() == FollowerState::OutOfSpace)
     }
 
     pub(super) fn is_full(&self, disk: DiskId) -> bool {
-        self.full_disks.as_ref().is_some_and(|full| full.has(disk))
+        self.full_disks
+            .as_ref()
+            .is_some_and(|full| full.contains(disk))
     }
 
-    pub(super) fn with_copy<T>(&self, disk: DiskId, f: impl FnOnce(&mut CopyState) -> T) -> T {
-        match self
-            .current
-            .lock()
-            .followers
-            .iter_mut()
-            .find(|f| f.disk == disk)
-        {
-            Some(follower) => f(&mut follower.copy),
-            None => f(&mut CopyState::default()),
+    pub(super) fn on_rejected(&self, disk: DiskId, reason: RejectReason) {
+        if let Some(flow) = self.flow(disk) {
+            flow.apply(FollowerEvent::Rejected(reason));
         }
+        if let (RejectReason::DiskFull, Some(full_disks)) = (reason, &self.full_disks) {
+            full_disks.insert(disk);
+        }
+    }
+
+    fn flow(&self, disk: DiskId) -> Option<Arc<FollowerFlow>> {
+        let flows = self.flows.lock();
+        flows.iter().find(|(to, _)| *to == disk)?.1.upgrade()
+    }
+
+    /// Only openraft's core calls this, when it starts a task that sends to `disk`.
+    pub(super) fn open_flow(&self, disk: DiskId) -> Arc<FollowerFlow> {
+        self.flow(disk).unwrap_or_else(|| {
+            let (flow, mut flows) = (Arc::default(), self.flows.lock());
+            flows.retain(|(_, flow)| flow.strong_count() > 0);
+            flows.push((disk, Arc::downgrade(&flow)));
+            flow
+        })
     }
 
     /// Whether this replica still replicates to `disk` as the leader of `term`.

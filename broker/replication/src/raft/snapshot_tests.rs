@@ -286,7 +286,11 @@ impl Follower {
             partition: 0,
         };
         let log = disk.open_log(key, LogOptions::default()).unwrap();
-        let exchange = Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
+        let exchange = Exchange::new(
+            Arc::new(|_| false),
+            Arc::new(|| true),
+            Arc::new(Default::default),
+        );
         let group = follower(&exchange, log.clone()).await;
         Self {
             _dir: dir,

@@ -6,7 +6,6 @@
 
 use super::codec::{CodecError, decode_membership, encode_membership};
 use super::log_store::{BLANK, MEMBERSHIP};
-use super::room::DATA;
 use super::types::{
     AppendResult, ControlKind, EntryKind, LeaderId, LogId, Payload, Proposal, RaftEntry, RaftVote,
     StoredMembership, TypeConfig, log_id,
@@ -21,6 +20,16 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use openraft::vote::RaftLeaderId;
+
+/// The kind of entries with records. It takes no byte on the wire.
+pub(super) const DATA: u32 = 0;
+
+pub(super) fn id_of(entry: &rpc::Entry) -> rpc::LogId {
+    rpc::LogId {
+        term: entry.term,
+        index: entry.index,
+    }
+}
 
 /// A peer said something that is no message of this protocol.
 #[derive(Debug, thiserror::Error)]

@@ -117,7 +117,7 @@ fn spec(clock: Clock) -> PartitionSpec {
             exchange: crate::raft::Exchange::new(
                 Arc::new(|_| false),
                 Arc::new(|| true),
-                Arc::new(|| true),
+                Arc::new(Default::default),
             ),
         },
         on_role: Arc::new(|_| {}),

@@ -109,17 +109,13 @@ pub async fn open(replica: DiskId, wires: &Arc<Wires>) -> (tempfile::TempDir, Ar
 }
 
 pub async fn open_on(disk: Disk, replica: DiskId, wires: &Arc<Wires>) -> Arc<Partition> {
-    let (room, spare) = (wires.clone(), wires.clone());
-    let exchange = Exchange::new(
-        Arc::new(|_| false),
-        Arc::new(|| true),
-        Arc::new(move || !room.full.read().contains(&replica)),
-    )
-    .with_spare(Arc::new(move || spare.spare.load(Ordering::Acquire)));
-    let headroom = wires.clone();
-    let exchange = exchange.with_headroom(Arc::new(move || {
-        !headroom.without_headroom.read().contains(&replica)
-    }));
+    let disks = wires.clone();
+    let space = Arc::new(move || crate::raft::DiskSpace {
+        is_full: disks.full.read().contains(&replica),
+        is_low: disks.without_headroom.read().contains(&replica),
+        has_reserve: disks.spare.load(Ordering::Acquire),
+    });
+    let exchange = Exchange::new(Arc::new(|_| false), Arc::new(|| true), space).yielding_space();
     wires.exchanges.write().insert(replica, exchange.clone());
     let spec = PartitionSpec {
         replica,

@@ -8,7 +8,7 @@ use crate::harness::faults::Fault;
 use crate::harness::seeds::run_until_covered;
 use crate::harness::topics::{PARTITIONS, standard_topic};
 use crate::harness::world::World;
-use logd::cluster::{Command, Move};
+use logd::cluster::Move;
 use logd_storage::vfs::Vfs;
 use std::collections::BTreeSet;
 

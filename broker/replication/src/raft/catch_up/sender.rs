@@ -1,8 +1,8 @@
 //! The leader's side of catch-up: it waits for the learner throttle, and for the receiver's credit.
 
 use super::receiver::CREDIT_WAIT;
-use crate::raft::progress::{LearnerPurpose, Members, ReplicationProgress};
-use crate::raft::room::FullDisks;
+use crate::raft::flow_control::{FollowerEvent, RejectReason};
+use crate::raft::progress::{FollowerFlow, LearnerPurpose, Members, ReplicationProgress};
 use crate::raft::throttle::Throttle;
 use crate::raft::transport::{CreditFuture, Transport};
 use crate::raft::types::{CallError, DiskId};
@@ -56,7 +56,7 @@ pub(in crate::raft) struct ReplicaLink {
     pub uses_credit: bool,
     pub transport: Arc<dyn Transport>,
     pub throttle: Throttle,
-    pub full_disks: FullDisks,
+    pub flow: Arc<FollowerFlow>,
     pub progress: Arc<ReplicationProgress>,
     pub log: Log,
     /// Bytes that may be sent without waiting for the throttle.
@@ -176,7 +176,9 @@ impl<'a> CatchUpSender<'a> {
         min_bytes: u64,
         final_bytes: Option<u64>,
     ) -> Result<CreditOutcome, PacingError> {
-        let ReplicaLink { to, progress, .. } = self.link;
+        let ReplicaLink {
+            to, progress, flow, ..
+        } = self.link;
         while self.credit_bytes < min_bytes {
             let (members, retry_at) = (progress.members(), Instant::now() + CREDIT_WAIT);
             let request = CreditRequest {
@@ -190,25 +192,23 @@ impl<'a> CatchUpSender<'a> {
                 ..CreditRequest::default()
             };
             let Some(response) = self.request(request) else {
+                flow.apply(FollowerEvent::NotBlocked);
                 return Ok(CreditOutcome::Granted(UNLIMITED_CREDIT));
             };
             let response = response.await?;
-            let lacks_space = matches!(response.status(), Status::DiskFull | Status::LowSpace);
-            progress.with_copy(*to, |copy| copy.lacks_space = lacks_space);
+            if let Some(reason) = RejectReason::from_credit_status(response.status()) {
+                progress.on_rejected(*to, reason);
+                let has_reserve = response.has_reserve;
+                return Ok(CreditOutcome::NoSpace { has_reserve });
+            }
+            flow.apply(FollowerEvent::NotBlocked);
             match response.status() {
                 Status::Granted => self.credit_bytes = response.bytes.max(min_bytes),
-                Status::Busy => {
+                Status::NotOpen => return Err(PacingError::NotOpen),
+                _ => {
                     sleep_until(retry_at).await;
                     self.check_wanted()?;
                 }
-                Status::NotOpen => return Err(PacingError::NotOpen),
-                Status::DiskFull => self.link.full_disks.note(*to),
-                Status::LowSpace => {}
-            }
-            if lacks_space {
-                return Ok(CreditOutcome::NoSpace {
-                    has_reserve: response.has_reserve,
-                });
             }
         }
         Ok(CreditOutcome::Granted(self.credit_bytes))
@@ -224,8 +224,9 @@ impl<'a> CatchUpSender<'a> {
         );
         if self.next_index.is_none() {
             self.link
-                .progress
-                .with_copy(self.link.to, |copy| copy.file_bytes_sent += bytes);
+                .flow
+                .file_bytes_sent
+                .fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
@@ -265,9 +266,7 @@ impl Drop for CatchUpSender<'_> {
     fn drop(&mut self) {
         self.return_credit();
         if self.next_index.is_none() {
-            self.link
-                .progress
-                .with_copy(self.link.to, |copy| copy.file_bytes_sent = 0);
+            self.link.flow.file_bytes_sent.store(0, Ordering::Relaxed);
         }
     }
 }

@@ -3,10 +3,10 @@
 use crate::raft::candidacy::Candidacy;
 use crate::raft::catch_up::{CatchUpSender, PacingError, ReplicaLink};
 use crate::raft::files::{self, SendError, Travelling};
+use crate::raft::flow_control::RejectReason;
 use crate::raft::lane::{LanePermit, LaneSelector};
 use crate::raft::parcels;
 use crate::raft::pipeline::InFlightAppend;
-use crate::raft::room::{NO_HEADROOM, NO_ROOM, TOO_FAST};
 use crate::raft::types::{AppendResult, CallError, DiskId, LeaderId, LogId, RaftVote, TypeConfig};
 use crate::raft::wire::{self, AppendRange, WireError, payload_bytes};
 use bytes::Bytes;
@@ -43,8 +43,6 @@ pub(in crate::raft) struct Peer {
     pub(super) delays_commits: Arc<AtomicBool>,
     /// The last append took more than half of its deadline.
     pub(super) is_late: AtomicBool,
-    /// The replica's disk has refused records. They need credit until the backlog is sent.
-    pub(super) was_refused: AtomicBool,
     pub(super) lanes: LaneSelector,
     pub(super) sends_heartbeats: bool,
 }
@@ -60,15 +58,12 @@ impl Peer {
         answer.map_err(|error| self.failed(error))
     }
 
-    /// As [`failed`]; remembers whose disk has no room.
+    /// As [`failed`], and records a rejection by the replica's disk.
     fn failed(&self, error: CallError) -> RPCError<TypeConfig> {
         if let CallError::Refused { why, .. } = &error
-            && [NO_ROOM, NO_HEADROOM, TOO_FAST].contains(&why.as_str())
+            && let Some(reason) = RejectReason::from_message(why)
         {
-            self.was_refused.store(true, Ordering::Relaxed);
-            if why == NO_ROOM {
-                self.link.full_disks.note(self.link.to);
-            }
+            self.link.progress.on_rejected(self.link.to, reason);
         }
         failed(error)
     }

@@ -3,17 +3,16 @@
 
 use super::peer::{Peer, Prepared, pacing_failed};
 use crate::raft::catch_up::{CatchUpSender, CreditOutcome, PacingError, UNLIMITED_CREDIT};
+use crate::raft::flow_control::{FollowerEvent, FollowerState, accepted_prefix, needs_space};
 use crate::raft::pipeline::InFlightAppend;
-use crate::raft::room::{id_of, needs_room};
 use crate::raft::sync_state::SyncState;
 use crate::raft::types::{AppendResult, TypeConfig};
-use crate::raft::wire::{self, AppendRange, entry_bytes, payload_bytes};
+use crate::raft::wire::{self, AppendRange, entry_bytes, id_of, payload_bytes};
 use futures_util::future::try_join3;
 use futures_util::{Stream, StreamExt};
 use logd_proto::rpc::v1 as rpc;
 use openraft::errors::RPCError;
 use openraft::raft::AppendEntriesRequest;
-use std::sync::atomic::Ordering;
 
 /// A backlog up to this size costs less to send than to probe and to pace.
 const SMALL_BACKLOG_BYTES: usize = 16 << 10;
@@ -109,26 +108,34 @@ where
     fn may_be_backlog(&self, request: &rpc::AppendRequest) -> bool {
         let last = request.entries.last();
         last.is_some_and(|last| {
-            !self.has_sent || self.sender.is_some() || last.index < commit_index(request)
+            !self.has_sent
+                || last.index < commit_index(request)
+                || self.sender.is_some()
+                || self.peer.link.flow.state().needs_credit()
         })
     }
 
     async fn pace(&mut self, request: rpc::AppendRequest) -> RpcResult<Prepared> {
         let (peer, link) = (self.peer, &self.peer.link);
-        let was_refused =
-            peer.was_refused.load(Ordering::Relaxed) || link.progress.is_full(link.to);
+        let is_full = link.progress.is_full(link.to);
+        let was_rejected = is_full || link.flow.state().needs_credit();
         let sender = self
             .sender
             .get_or_insert_with(|| CatchUpSender::new(link, term(&request)));
         sender.next_index = Some(first_index(&request));
         sender.check_purge().map_err(pacing_failed)?;
         if !self.has_sent
-            && let Some(result) = find_held_entries(peer, &request, was_refused).await?
+            && let Some(result) = find_held_entries(peer, &request, was_rejected).await?
         {
             return Ok(Prepared::Answered(result));
         }
         let members = link.progress.members();
-        if !was_refused && members.is_in_sync(link.to) {
+        let is_in_sync = members.is_in_sync(link.to);
+        let state = link.flow.apply(FollowerEvent::Backlog {
+            is_in_sync,
+            is_full,
+        });
+        if state == FollowerState::Replicating {
             if members.sync.get(&link.to) == Some(&SyncState::Lagging) {
                 sender.report_lag(members.applied);
             }
@@ -137,7 +144,7 @@ where
         }
         let bytes = payload_bytes(&request);
         sender.throttle(bytes as u64).await.map_err(pacing_failed)?;
-        if !was_refused && bytes <= SMALL_BACKLOG_BYTES && ends_backlog(&request) {
+        if !state.needs_credit() && bytes <= SMALL_BACKLOG_BYTES && ends_backlog(&request) {
             sender.spend(bytes as u64);
             sender.return_credit();
             return Ok(Prepared::Whole(request));
@@ -168,22 +175,13 @@ where
                 sender.spend(payload_bytes(&request) as u64);
                 if final_bytes.is_some() && self.rest.is_none() {
                     sender.return_credit();
-                    self.peer.was_refused.store(false, Ordering::Relaxed);
+                    self.peer.link.flow.apply(FollowerEvent::BacklogSent);
                 }
             }
             // Control entries and markers go on, because they may free space.
             CreditOutcome::NoSpace { has_reserve } => {
                 let entries = &mut request.entries;
-                let count = match has_reserve {
-                    true => entries
-                        .iter()
-                        .rposition(|entry| !needs_room(entry))
-                        .map_or(0, |last| last + 1),
-                    false => entries
-                        .iter()
-                        .take_while(|entry| !needs_room(entry))
-                        .count(),
-                };
+                let count = accepted_prefix(entries, needs_space, |_| has_reserve);
                 if count == 0 {
                     return Err(pacing_failed(PacingError::NoSpace));
                 }
@@ -200,7 +198,7 @@ where
 async fn find_held_entries(
     peer: &Peer,
     request: &rpc::AppendRequest,
-    was_refused: bool,
+    was_rejected: bool,
 ) -> RpcResult<Option<AppendResult>> {
     let entries = &request.entries;
     let Some(last) = entries.len().checked_sub(1) else {
@@ -211,7 +209,7 @@ async fn find_held_entries(
         Ok(peer.probe(request, Some(id_of(&entries[at]))).await? == held_up_to(at))
     };
     let is_old = entries[0].term < term(request) || entries[0].index <= commit_index(request);
-    let is_worth_a_search = was_refused || is_old && payload_bytes(request) > SMALL_BACKLOG_BYTES;
+    let is_worth_a_search = was_rejected || is_old && payload_bytes(request) > SMALL_BACKLOG_BYTES;
     if !is_worth_a_search {
         // A probe does not wait behind other groups' records, which shortens a failover.
         let holds_all = entries[last].term < term(request) && holds(last).await?;
