@@ -306,7 +306,7 @@ impl Peer {
             let log = self.link.log.clone();
             let sent = files::send(log, upto, travelling.next_offset, call, sender).await;
             travelling.with_files = sent.map_err(|error| match error {
-                SendError::Call(error) => failed(error),
+                SendError::Call(error) => self.failed(error),
                 SendError::Pacing(error) => pacing_failed(error),
                 other => RPCError::Network(NetworkError::new(&other)),
             })?;
