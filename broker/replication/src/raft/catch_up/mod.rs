@@ -1,7 +1,7 @@
 //! Flow control for replicas that are catching up. `docs/internals/moving.md` explains it.
 //!
-//! A leader sends such a replica only the bytes that the replica's broker has granted. The grants of all groups and leaders
-//! share one window. Credits only delay messages: no durability rule depends on them.
+//! A leader sends such a replica only the bytes that the replica's broker has granted. All grants share the disk's window,
+//! and those of one leader its link's. Credits only delay messages: no durability rule depends on them.
 
 mod receiver;
 mod sender;

@@ -1,7 +1,8 @@
 //! Grants credit for catch-up traffic to the leaders of all of a broker's replicas.
 //!
 //! Requests are served by priority, and then the smallest copy first. So replicas finish one after another, instead of all
-//! falling behind together.
+//! falling behind together. A grant must fit the disk's window and that of its leader's link. Requests that wait for their own
+//! link are passed over, so a slow link delays no other.
 
 use super::window::{CatchUpWindow, WINDOW_BYTES_MIN};
 use crate::raft::types::DiskId;
@@ -98,13 +99,26 @@ struct CreditGrant {
     leader: DiskId,
     bytes: u64,
     granted_at: Instant,
-    /// All bytes in flight at that time, these included.
+    /// The bytes in the disk's window and in the link's at that time, these included.
     in_flight: u64,
+    on_link: u64,
     /// How much longer than a round trip its first message took.
     link_delay: Option<Duration>,
 }
 
+/// The link from one leader.
+struct LeaderLink {
+    /// Limits the granted bytes that have not arrived, by the time that they queue on the link.
+    window: CatchUpWindow,
+    /// The shortest time from a grant to its first message.
+    round_trip: Duration,
+    /// How long its latest message has queued.
+    delay: Duration,
+}
+
 struct CreditState {
+    /// Limits the granted bytes that are not durable, by the time that they take to be written, and to pass a queue that
+    /// all links share.
     window: CatchUpWindow,
     waiters: BTreeMap<QueuePosition, CreditWaiter>,
     requests: u64,
@@ -113,8 +127,7 @@ struct CreditState {
     grants: VecDeque<CreditGrant>,
     /// Credited bytes that have arrived, and are not yet durable.
     writing_bytes: u64,
-    /// For each leader, the shortest time from a grant to its first message.
-    round_trips: BTreeMap<DiskId, Duration>,
+    links: BTreeMap<DiskId, LeaderLink>,
 }
 
 impl CreditState {
@@ -130,7 +143,7 @@ impl CreditState {
             .is_some_and(|last| now - last > IDLE_RESET)
         {
             self.window = CatchUpWindow::new(self.window.bytes_max());
-            self.round_trips.clear();
+            self.links.clear();
         }
         self.requests += 1;
         let position = (
@@ -139,52 +152,116 @@ impl CreditState {
             self.requests,
         );
         self.waiters.insert(position, waiter);
-        if self.waiters.len() > WAITERS_MAX {
-            self.waiters.pop_last();
-        }
         position
     }
 
     fn grant(&mut self, load: DiskLoad, now: Instant) {
         self.grants
             .retain(|grant| grant.bytes > 0 && now - grant.granted_at < GRANT_TIMEOUT);
-        let mut in_flight =
-            self.writing_bytes + self.grants.iter().map(|grant| grant.bytes).sum::<u64>();
         while self.grants.len() < GRANTS_MAX
-            && let Some(first) = self.waiters.first_entry()
+            && let Some((position, grant)) = self.next_grant(load, now)
+            && let Some(waiter) = self.waiters.remove(&position)
         {
-            let window = match (load, first.key().0) {
-                (DiskLoad::OverHardLimit, _) => return,
-                // Producers should rather wait than push a replica out of the ISR.
-                (_, Reverse(Priority::InSync)) => self.window.bytes_max(),
-                (DiskLoad::NearlySaturated, _) => WINDOW_BYTES_MIN,
-                (DiskLoad::Normal, _) => self.window.bytes(),
-            };
-            // One half of the window is on the link while the disk writes the other.
-            let bytes = (window / 2)
-                .min(first.get().max_bytes)
-                .max(first.get().min_bytes);
-            if in_flight > 0 && in_flight + bytes / 2 > window {
-                return;
-            }
-            let CreditWaiter {
-                key,
-                leader,
-                granted,
-                ..
-            } = first.remove();
-            if granted.send(bytes).is_ok() {
-                in_flight += bytes;
-                self.grants.push_back(CreditGrant {
-                    key,
-                    leader,
-                    bytes,
-                    granted_at: now,
-                    in_flight,
-                    link_delay: None,
-                });
+            if waiter.granted.send(grant.bytes).is_ok() {
+                self.grants.push_back(grant);
             }
         }
+        if self.waiters.len() > WAITERS_MAX {
+            self.waiters.pop_last();
+        }
+    }
+
+    /// The first request that fits its link's window, if it fits the disk's too.
+    fn next_grant(&self, load: DiskLoad, now: Instant) -> Option<(QueuePosition, CreditGrant)> {
+        let granted = |leader: Option<DiskId>| -> u64 {
+            let grants = self.grants.iter();
+            let grants = grants.filter(|grant| leader.is_none_or(|leader| grant.leader == leader));
+            grants.map(|grant| grant.bytes).sum()
+        };
+        let mut full_links = Vec::new();
+        for (position, waiter) in &self.waiters {
+            if full_links.contains(&waiter.leader) {
+                continue;
+            }
+            let link = self.links.get(&waiter.leader);
+            let link_window = link.map_or(WINDOW_BYTES_MIN, |link| link.window.bytes());
+            let (disk_window, link_window) = match (load, position.0) {
+                (DiskLoad::OverHardLimit, _) => return None,
+                // Producers should rather wait than push a replica out of the ISR.
+                (_, Reverse(Priority::InSync)) => {
+                    (self.window.bytes_max(), self.window.bytes_max())
+                }
+                (DiskLoad::NearlySaturated, _) => (WINDOW_BYTES_MIN, link_window),
+                (DiskLoad::Normal, _) => (self.window.bytes(), link_window),
+            };
+            // One half of a window is on the link while the disk writes the other.
+            let bytes = (disk_window.min(link_window) / 2)
+                .min(waiter.max_bytes)
+                .max(waiter.min_bytes);
+            let fits = |used: u64, window: u64| used == 0 || used + bytes / 2 <= window;
+            let on_link = granted(Some(waiter.leader));
+            if !fits(on_link, link_window) {
+                full_links.push(waiter.leader);
+                continue;
+            }
+            let in_flight = self.writing_bytes + granted(None);
+            let grant = CreditGrant {
+                key: waiter.key,
+                leader: waiter.leader,
+                bytes,
+                granted_at: now,
+                in_flight: in_flight + bytes,
+                on_link: on_link + bytes,
+                link_delay: None,
+            };
+            return fits(in_flight, disk_window).then_some((*position, grant));
+        }
+        None
+    }
+
+    /// The delay that most links in use have, such as that of this broker's interface. That of a single link may be its own.
+    /// The shortest would not do: a link that starts behind a queue takes it for its round trip.
+    fn shared_link_delay(&self) -> Duration {
+        let in_use = self
+            .links
+            .iter()
+            .filter(|(leader, _)| self.grants.iter().any(|grant| grant.leader == **leader));
+        let mut delays: Vec<_> = in_use.map(|(_, link)| link.delay).collect();
+        delays.sort_unstable();
+        match delays.len() {
+            0 | 1 => Duration::ZERO,
+            links => delays[(links - 1) / 2],
+        }
+    }
+
+    /// Moves the bytes of a message from its link's window to the disk. Returns `in_flight` of its last grant.
+    fn charge(&mut self, key: LogKey, bytes: u64, now: Instant) -> Option<u64> {
+        let (mut uncharged, mut in_flight) = (bytes, None);
+        let grants = self.grants.iter_mut();
+        for grant in grants.filter(|grant| grant.key == key && grant.bytes > 0) {
+            let took = now - grant.granted_at;
+            let link = self
+                .links
+                .entry(grant.leader)
+                .or_insert_with(|| LeaderLink {
+                    window: CatchUpWindow::new(self.window.bytes_max()),
+                    round_trip: took,
+                    delay: Duration::ZERO,
+                });
+            let delay = *grant.link_delay.get_or_insert_with(|| {
+                link.round_trip = took.min(link.round_trip);
+                took - link.round_trip
+            });
+            link.delay = delay;
+            let charged = uncharged.min(grant.bytes);
+            link.window.record(charged, grant.on_link, delay, now);
+            in_flight = Some(grant.in_flight);
+            (grant.bytes, uncharged) = (grant.bytes - charged, uncharged - charged);
+            if uncharged == 0 {
+                break;
+            }
+        }
+        in_flight.inspect(|_| self.writing_bytes += bytes)
     }
 }
 
@@ -202,7 +279,7 @@ impl CatchUpReceiver {
             last_request: None,
             grants: VecDeque::new(),
             writing_bytes: 0,
-            round_trips: BTreeMap::new(),
+            links: BTreeMap::new(),
         });
         Arc::new(Self { limits, state })
     }
@@ -262,34 +339,15 @@ impl CatchUpReceiver {
 
     /// Charges a message that has arrived to its group's grants; `None` if the group has none.
     pub fn charge(self: &Arc<Self>, key: LogKey, bytes: u64) -> Option<CreditUse> {
-        let (state, now) = (&mut *self.state.lock(), Instant::now());
-        let (mut uncharged, mut sample) = (bytes, None);
-        for grant in state
-            .grants
-            .iter_mut()
-            .filter(|grant| grant.key == key && grant.bytes > 0)
-        {
-            let link_delay = *grant.link_delay.get_or_insert_with(|| {
-                let took = now - grant.granted_at;
-                let round_trip = state.round_trips.entry(grant.leader).or_insert(took);
-                *round_trip = took.min(*round_trip);
-                took - *round_trip
-            });
-            sample = Some((link_delay, grant.in_flight));
-            let charged = uncharged.min(grant.bytes);
-            (grant.bytes, uncharged) = (grant.bytes - charged, uncharged - charged);
-            if uncharged == 0 {
-                break;
-            }
-        }
-        let (link_delay, in_flight) = sample?;
-        state.writing_bytes += bytes;
+        let (in_flight, link_delay) = self.update(|state, now| {
+            Some((state.charge(key, bytes, now)?, state.shared_link_delay()))
+        })?;
         Some(CreditUse {
             receiver: self.clone(),
             bytes,
             in_flight,
             link_delay,
-            arrived_at: now,
+            arrived_at: Instant::now(),
         })
     }
 }
@@ -382,6 +440,71 @@ mod tests {
         assert!(!is_granted().await);
         drop(writing);
         assert!(is_granted().await);
+    }
+
+    /// Sends batches of 100 KB over a link that carries one at a time, and counts them.
+    async fn copy(
+        receiver: &Arc<CatchUpReceiver>,
+        leader: DiskId,
+        partition: u32,
+        batches: u64,
+        link: &tokio::sync::Mutex<(Duration, u64)>,
+    ) {
+        let request = CreditRequest {
+            min_bytes: 100_000,
+            max_bytes: 100_000,
+            remaining_bytes: batches * 100_000,
+            ..CreditRequest::default()
+        };
+        for _ in 0..batches {
+            while receiver
+                .acquire(key(partition), leader, &request)
+                .await
+                .is_none()
+            {}
+            let mut link = link.lock().await;
+            tokio::time::sleep(link.0).await;
+            link.1 += 1;
+            drop(link);
+            let _writing = receiver.charge(key(partition), request.min_bytes);
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn smaller_copies_on_a_slow_link_do_not_delay_another_leader() {
+        let receiver = CatchUpReceiver::new(ReceiverLimits::default());
+        let [slow, fast] =
+            [200, 1].map(|ms| tokio::sync::Mutex::new((Duration::from_millis(ms), 0)));
+        tokio::select! {
+            biased;
+            _ = join_all((0..8).map(|partition| copy(&receiver, 1, partition, 25, &slow))) => {}
+            () = copy(&receiver, 2, 8, 60, &fast) => {}
+        }
+        let slow_batches = slow.into_inner().1;
+        assert!(slow_batches < 10, "it waited for {slow_batches} batches");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn leaders_that_share_a_link_keep_its_queue_short() {
+        let receiver = CatchUpReceiver::new(ReceiverLimits::default());
+        let link = tokio::sync::Mutex::new((Duration::from_millis(40), 0));
+        let mut queued = 0;
+        let sample = async {
+            for _ in 0..100 {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                queued += receiver.state.lock().grants.len();
+            }
+        };
+        tokio::select! {
+            _ = join_all((0..16).map(|n| copy(&receiver, n.into(), n, 300, &link))) => unreachable!(),
+            () = sample => {}
+        }
+        assert!(
+            queued < 100 * 8,
+            "{} batches queue on average",
+            queued / 100
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
-//! Sizes the window of catch-up traffic by the delay that it causes. Pure.
+//! Sizes a window of catch-up traffic by the delay that it causes, on a link or on the disk. Pure.
 //!
-//! The delay is the time that a message queues on the link, plus the time until it is durable. Live traffic waits in the same
-//! queues. A window that keeps the delay at a target therefore takes the spare bandwidth and little more.
+//! Live traffic waits in the same queue. A window that keeps the delay at a target therefore takes the spare bandwidth and
+//! little more.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -48,7 +48,7 @@ impl CatchUpWindow {
         self.bytes_max
     }
 
-    /// A message of `bytes` is durable. `in_flight` was granted in total when it got its credit. In one round trip, the window
+    /// A message of `bytes` has passed the queue. `in_flight` was granted in total when it got its credit. In one round trip, the window
     /// at most doubles or halves.
     pub fn record(&mut self, bytes: u64, in_flight: u64, delay: Duration, now: Instant) {
         let elapsed = now - self.updated.replace(now).unwrap_or(now);
