@@ -31,6 +31,7 @@ mod placement_controller;
 mod producer_ids;
 mod query;
 mod reassignment;
+mod replica_selector;
 mod replicas;
 mod start;
 

@@ -4,7 +4,6 @@
 
 mod cache;
 mod empty_batches;
-mod nearby;
 mod session;
 #[cfg(test)]
 mod session_tests;
@@ -426,8 +425,8 @@ async fn read_one(
 ) -> FetchPartitionResponse {
     let nearer = reader.rack.and_then(|rack| {
         let listener = &*reader.context.listener;
-        let services = reader.services;
-        services.nearer_replica(partition, rack, listener, wanted.fetch_offset)
+        let cluster = &reader.services.cluster;
+        cluster.preferred_read_replica(partition, rack, listener, wanted.fetch_offset)
     });
     let max_bytes = count(wanted.partition_max_bytes);
     let is_remote = partition.reader().is_remote(wanted.fetch_offset);
@@ -496,52 +495,6 @@ async fn read_one(
         aborted_transactions: reader.committed_only.then_some(outcome.aborted),
         records: outcome.batches.into_wire_slices(),
         ..FetchPartitionResponse::failed(wanted.partition, ErrorCode::None)
-    }
-}
-
-impl Services {
-    /// A follower that serves a consumer in `rack` better than this leader does.
-    fn nearer_replica(
-        &self,
-        partition: &Partition,
-        rack: &str,
-        listener: &str,
-        offset: i64,
-    ) -> Option<i32> {
-        if !partition.leadership().serving || offset < partition.offsets().log_start {
-            return None;
-        }
-        let view = self.cluster.view();
-        let own = view.brokers.get(&self.cluster.node_id());
-        let own_rack = own.and_then(|broker| broker.rack.as_deref());
-        if own_rack == Some(rack) {
-            return None;
-        }
-        let (topic, index) = (partition.topic_id(), partition.index());
-        let claim = self.cluster.leaders.get_shared(&topic, index)?;
-        let members = partition.raft().members();
-        let followers = members.matched.iter().filter_map(|(disk, matched)| {
-            let node = view.node_of(*disk)?;
-            let broker = view.brokers.get(&node)?;
-            // The follower must have the listener that the client uses.
-            broker.listeners.get(listener)?;
-            let own_disk = self.cluster.metadata.disk();
-            let is_connected = self
-                .cluster
-                .peers
-                .detector()
-                .is_mutually_connected(*disk, own_disk);
-            Some(nearby::Follower {
-                node,
-                rack: broker.rack.as_deref(),
-                in_sync: is_connected
-                    && claim.in_sync.contains(disk)
-                    && members.is_caught_up(*disk),
-                end_offset: partition.reader().end_of_entry(*matched)?,
-                lag: members.lag(*disk),
-            })
-        });
-        nearby::choose(rack, own_rack, offset, followers)
     }
 }
 
