@@ -68,11 +68,14 @@ impl World {
                 {
                     due.retain(|node| original.contains(node));
                     // Whichever target catches up first replaces a lost voter. The others must still complete their copies.
-                    let voters = members
-                        .voters
-                        .iter()
-                        .filter_map(|disk| self.ready_broker(*disk));
-                    if voters.count() >= original.len().min(assigned.len())
+                    let voters = members.voters.iter();
+                    let live_voters = voters.filter_map(|disk| self.ready_broker(*disk)).count();
+                    let needed = match live_voters == members.voters.len() {
+                        // An earlier move has shrunk the group, and no voter is lost.
+                        true => original.len().min(assigned.len()),
+                        false => original.len(),
+                    };
+                    if live_voters >= needed
                         && let Some(leader) = self
                             .serving_leader(*partition)
                             .and_then(|b| b.partition(*partition))
