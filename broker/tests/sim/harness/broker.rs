@@ -30,6 +30,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 pub const ROOT: &str = "/data";
+pub const LISTENER: &str = "plaintext";
 pub const DISK_BYTES: u64 = 1 << 40;
 pub const QUICK_DISK: Range<u64> = 1..3;
 /// A broker without messages or disk work runs only this often, which saves most of its steps. Its timers fire in order,
@@ -225,7 +226,7 @@ impl Broker {
                 witness: self.config().node.witness,
                 rpc_addr: address_of(self.number),
                 seeds: (0..seeds).map(address_of).collect(),
-                listeners: Default::default(),
+                listeners: [(LISTENER.into(), (address_of(self.number), 9092))].into(),
             },
             build: self.build,
             disk,

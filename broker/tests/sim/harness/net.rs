@@ -121,6 +121,8 @@ pub struct Net {
     pub link_delay_ms: u64,
     /// The bandwidth of each stream. Only records and snapshot files use it.
     pub bytes_per_second: u64,
+    /// A lower bandwidth from one broker to another.
+    pub slow_links: BTreeMap<(usize, usize), u64>,
     /// The bytes of records and snapshot files that were sent to each broker.
     pub bytes_sent_to: [u64; BROKERS_MAX],
     /// `cut[a][b]`: nothing gets from a to b.
@@ -144,6 +146,7 @@ impl Net {
             quality: GOOD_LINKS,
             link_delay_ms: 0,
             bytes_per_second: u64::MAX,
+            slow_links: BTreeMap::new(),
             bytes_sent_to: Default::default(),
             cut: Default::default(),
             cannot_call: Default::default(),
@@ -174,7 +177,7 @@ impl Net {
         }
         let delay = self.delay(call.is_retransmitted)?
             + self.link_delay_ms
-            + self.transmit(now, to, message);
+            + self.transmit(now, from, to, message);
         match message {
             Message::Stream(_, Body::Group(append)) if append.in_order => {
                 let last = self
@@ -190,7 +193,7 @@ impl Net {
     }
 
     /// Queues a message on its stream, and returns the time until its last byte is sent.
-    fn transmit(&mut self, now: u64, to: usize, message: &Message) -> u64 {
+    fn transmit(&mut self, now: u64, from: usize, to: usize, message: &Message) -> u64 {
         let Message::Stream(stream, Body::Group(message)) = message else {
             return 0;
         };
@@ -205,9 +208,12 @@ impl Net {
             _ => 0,
         } as u64;
         self.bytes_sent_to[to] += bytes;
+        let rate = self
+            .slow_links
+            .get(&(from, to))
+            .unwrap_or(&self.bytes_per_second);
         let mut stream = stream.lock();
-        stream.busy_until_us =
-            stream.busy_until_us.max(now * 1_000) + bytes * 1_000_000 / self.bytes_per_second;
+        stream.busy_until_us = stream.busy_until_us.max(now * 1_000) + bytes * 1_000_000 / rate;
         stream.busy_until_us / 1_000 - now
     }
 

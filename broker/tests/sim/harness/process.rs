@@ -15,7 +15,7 @@ use logd::peers::BrokerService;
 use logd::tasks::TaskSupervisor;
 use logd_proto::rpc::admin::Search;
 use logd_storage::{Captured, Disk, LogKey, StateSource};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, watch};
@@ -50,6 +50,8 @@ pub struct ProcessState {
     pub rpc: BrokerService,
     pub discovery: watch::Sender<Search>,
     pub sigterm: Notify,
+    /// How long a stop waits for clients to disconnect, while the replicas still run.
+    pub drain_ms: AtomicU64,
     outbox: Outbox,
     member: OnceLock<Arc<Member>>,
     /// Set last in the start.
@@ -77,6 +79,7 @@ impl Process {
             rpc: BrokerService::new(joining.server.clone()),
             discovery: watch::Sender::default(),
             sigterm: Notify::new(),
+            drain_ms: AtomicU64::new(0),
             outbox,
             member: OnceLock::new(),
             services: OnceLock::new(),
@@ -191,6 +194,9 @@ impl ProcessState {
             .leadership
             .transfer_all(member.config.node.shutdown_timeout / 3)
             .await;
+        if let drain_ms @ 1.. = self.drain_ms.load(Ordering::Relaxed) {
+            tokio::time::sleep(std::time::Duration::from_millis(drain_ms)).await;
+        }
         self.is_closing.store(true, Ordering::Relaxed);
         tasks.shutdown().await;
         cluster.close().await;

@@ -12,6 +12,7 @@ use crate::workloads::limits::{Limits, enlarge_crowded_disks};
 use crate::workloads::operator::{
     AdminRequest, CREATE_TOPIC, HOLD_LEVEL, Operator, REASSIGN, REQUESTS,
 };
+use crate::workloads::rack_consumers::RackConsumers;
 use crate::workloads::settings::{self, PRODUCER_EXPIRATION};
 use logd::cluster::{BUILD, FeatureLevel};
 use std::collections::BTreeMap;
@@ -51,6 +52,7 @@ struct Scenario {
     operator: Operator,
     limits: Limits,
     space: SpaceMonitor,
+    follower_reads: u64,
     /// The static settings that all brokers share.
     shared: [(&'static str, String); 2],
     /// A clock step expires no producer in a run that checks for duplicates.
@@ -94,6 +96,7 @@ impl Scenario {
             operator: Operator::new(rng.fork(), producers_expire, limits.learner_throttle),
             limits,
             space: SpaceMonitor::default(),
+            follower_reads: 0,
             shared: [
                 ("node.feature_level_max", held_at.to_string()),
                 (PRODUCER_EXPIRATION, expiration_ms.to_string()),
@@ -168,7 +171,38 @@ impl Scenario {
                 self.inject_fault();
             }
         }
-        self.converge()
+        self.converge()?;
+        self.read_without_writes()
+    }
+
+    /// The last records are written, and then a broker crashes. No further write tells a follower what is committed.
+    fn read_without_writes(&mut self) -> Result<(), String> {
+        let mut consumers = RackConsumers::default();
+        consumers.check(&self.world)?;
+        self.world.is_fault_free = true;
+        self.world.keeps_traffic = true;
+        self.world.advance(500)?;
+        let producers = std::mem::take(&mut self.world.producers);
+        self.world.advance(self.rng.range(0..1_500))?;
+        let broker = self.rng.index(self.world.brokers.len());
+        self.world.inject(
+            self.rng
+                .pick(&[Fault::Kill { broker }, Fault::PowerCut { broker }]),
+        );
+        self.world.step_until("the restart", |world| {
+            world.now.is_multiple_of(POLL_INTERVAL_MS) && world.check_brokers().is_ok()
+        })?;
+        let deadline = self.world.now + TIMEOUT_MS;
+        while !consumers.have_read_all(&self.world) {
+            if self.world.now > deadline {
+                return Err("an idle partition has no leader".into());
+            }
+            self.world.advance(POLL_INTERVAL_MS)?;
+            consumers.check(&self.world)?;
+        }
+        self.world.producers = producers;
+        self.follower_reads += consumers.follower_reads;
+        Ok(())
     }
 
     fn pause(&mut self) -> Result<(), String> {
@@ -243,13 +277,14 @@ impl Scenario {
         Ok(())
     }
 
-    /// Runs until `unfinished` names nothing. Meanwhile, healthy partitions must take writes.
+    /// Runs until `unfinished` names nothing. Meanwhile, healthy partitions must take writes, and serve them in every rack.
     fn run_until(
         &mut self,
         unfinished: fn(&mut Self) -> Result<Option<String>, String>,
     ) -> Result<(), String> {
         let timeout_ms = TIMEOUT_MS + self.limits.copy_time_ms(&self.world);
         let (deadline, mut writes) = (self.world.now + timeout_ms, WriteMonitor::default());
+        let mut consumers = RackConsumers::default();
         while let Some(why) = unfinished(self)? {
             if self.world.now > deadline {
                 return Err(format!(
@@ -262,7 +297,9 @@ impl Scenario {
             }
             self.run_for(PROGRESS_INTERVAL_MS)?;
             writes.check(&self.world)?;
+            consumers.check(&self.world)?;
         }
+        self.follower_reads += consumers.follower_reads;
         Ok(())
     }
 
@@ -366,6 +403,7 @@ impl Scenario {
             .all(|broker| broker.features > state.features);
         let mut events = vec![
             ("acknowledged batches", counts.acked),
+            ("follower reads", self.follower_reads),
             ("feature level rises", counts.raised),
             ("runs that end at a held feature level", is_held.into()),
             ("decommissioned brokers", state.removed.len() as u64),

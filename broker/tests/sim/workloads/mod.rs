@@ -5,6 +5,7 @@ pub mod keyed;
 pub mod limits;
 pub mod operator;
 pub mod producer;
+pub mod rack_consumers;
 pub mod reader;
 pub mod service_client;
 pub mod settings;

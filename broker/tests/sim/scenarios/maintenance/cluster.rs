@@ -2,6 +2,7 @@
 
 use crate::harness::broker::Broker;
 use crate::harness::world::World;
+use crate::workloads::rack_consumers::RackConsumers;
 use crate::workloads::settings::LEARNER_THROTTLE;
 use crate::workloads::steady_producer::{SteadyProducer, append, batch_of};
 use logd::cluster::{Alteration, Command, ConfigChange, Move, TopicId, TopicRecord};
@@ -20,6 +21,7 @@ const POLL_INTERVAL_MS: u64 = 20;
 pub struct ScriptedCluster {
     pub world: World,
     pub producers: Vec<SteadyProducer>,
+    pub consumers: Option<RackConsumers>,
 }
 
 fn setting(name: &str, value: u64) -> Alteration {
@@ -31,10 +33,18 @@ fn setting(name: &str, value: u64) -> Alteration {
 
 impl ScriptedCluster {
     pub fn start(brokers: usize) -> Self {
-        let mut world = World::empty(crate::harness::seeds::seeds(1).start);
+        Self::with_seed(crate::harness::seeds::seeds(1).start, brokers, false)
+    }
+
+    /// With `has_racks`, each broker is in a rack of its own.
+    pub fn with_seed(seed: u64, brokers: usize, has_racks: bool) -> Self {
+        let mut world = World::empty(seed);
         (world.is_unobserved, world.has_load_reports) = (true, true);
-        for _ in 0..brokers {
+        for number in 0..brokers {
             let broker = world.add_broker();
+            broker
+                .settings
+                .extend(has_racks.then(|| ("node.rack", format!("r{number}"))));
             (broker.has_tiny_key_map, broker.inline_bytes_max) = (false, usize::MAX);
             broker
                 .settings
@@ -52,6 +62,7 @@ impl ScriptedCluster {
         Self {
             world,
             producers: Vec::new(),
+            consumers: None,
         }
     }
 
@@ -67,6 +78,9 @@ impl ScriptedCluster {
             }
             for producer in &mut self.producers {
                 producer.tick(&self.world);
+            }
+            if let Some(Err(why)) = self.consumers.as_mut().map(|all| all.check(&self.world)) {
+                self.check(false, &why);
             }
         }
     }

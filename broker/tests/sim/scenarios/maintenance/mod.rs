@@ -1,6 +1,7 @@
 //! Restarts, repairs and reassignments on limited links and disks. All times are simulated.
 
 mod cluster;
+mod lasting_faults;
 mod restarts;
 
 use crate::harness::broker::DISK_BYTES;
