@@ -10,6 +10,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from events.admin import Admin
 from harness import broker as brokers
 from harness.background import Background
 from harness.agents import CODECS, DELETES_GROUPS, NAMES, SENDS_NULL_HEADER, STATIC, STRATEGIES, Kcat, Refused, Tools, b64, once_loaded, refused, settled
@@ -302,6 +303,10 @@ class Matrix:
         runs = [(name, strategy) for name in NAMES for strategy in STRATEGIES[name]]
         for name, strategy in runs:
             self.create(f"group.{name}.{strategy}", GROUP_PARTITIONS)
+        if isinstance(self.broker, brokers.Cluster):
+            # Coordinators would otherwise return to the brokers that were killed earlier. librdkafka gives up the commit of its
+            # close when that gets NOT_COORDINATOR.
+            Admin(self.broker).elect_preferred_leaders()
         feed = Feed(self.clients["confluent-kafka"], [f"group.{n}.{s}" for n, s in runs])
         feed.start()
         try:
@@ -320,6 +325,11 @@ class Matrix:
             members.append(member)
             return member
 
+        def uncommitted(readers):
+            shown = [(member.label, p, o) for member in readers for p, o, _, _ in member.records]
+            committed = once_loaded(lambda: self.clients["franz-go"].committed(group, topic, list(range(GROUP_PARTITIONS))))
+            return [(label, p, o) for label, p, o in shown if o >= committed.get(p, 0)]
+
         try:
             with self.test(f"groups/{name}/{strategy}: join, leave, die, replace"):
                 first, second = join("a"), None
@@ -335,6 +345,10 @@ class Matrix:
                 # The last commit of a member that closes during a rebalance is refused.
                 third.stop()
                 settled([fourth], GROUP_PARTITIONS, DEADLINE, "the last member holds everything")
+                # A member commits only what it has read, and it may not have reached the dead one's last records yet.
+                until(DEADLINE, "the records of the member that died are committed", lambda: not uncommitted([second]))
+                fourth.stop()
+                assert not (lost := uncommitted(members)), f"these records were shown, and not committed when their members left: {lost}"
         finally:
             for member in members:
                 if member.process.poll() is None:
