@@ -403,10 +403,17 @@ fn replication(t: &mut Translator<'_>) {
         .filter(|p| p.value == "2")
     {
         t.properties.get(&minimum.name);
-        t.ignore(
-            &minimum,
-            "every write already needs a majority, which is at least two of two or more replicas",
-        );
+        match t.native.get("topics.single_copy") {
+            Some("true") => t.result.warnings.push(format!(
+                "{} is not applied, and topics.single_copy lets one of two replicas acknowledge writes alone: remove \
+                 that setting, or run `logctl cluster config set min.insync.replicas=2`",
+                minimum.label()
+            )),
+            _ => t.ignore(
+                &minimum,
+                "every write already needs a majority, which is at least two of two or more replicas",
+            ),
+        }
     }
     // Kafka's internal topics do not follow default.replication.factor.
     let Some(source) = t.properties.peek("default.replication.factor") else {
@@ -429,13 +436,23 @@ fn warn_of_two_replicas(t: &mut Translator<'_>) {
         .filter(|factor| factor.value.parse() == Ok(2))
         .map(|factor| factor.label())
         .collect();
+    // Kafka takes no writes on one replica either then, and topics.single_copy would weaken what was asked for.
+    let needs_both = t
+        .properties
+        .peek("min.insync.replicas")
+        .is_some_and(|p| p.value == "2");
     if labels.is_empty() || t.native.get("topics.single_copy") == Some("true") {
         return;
     }
+    let alternative = match needs_both {
+        true => "",
+        false => {
+            ", or set topics.single_copy=true before the topics are created, which lets one replica acknowledge writes alone"
+        }
+    };
     t.result.warnings.push(format!(
         "two replicas in {}: unlike in Kafka, such a partition is offline while either of its brokers is down. Use three \
-         replicas, or set topics.single_copy=true before the topics are created, which lets one replica acknowledge \
-         writes alone (docs/durability.md)",
+         replicas{alternative} (docs/durability.md)",
         labels.join(", ")
     ));
 }

@@ -520,6 +520,10 @@ fn two_replicas_are_a_warning_unless_one_may_continue_alone() {
     let overridden = "KAFKA_DEFAULT_REPLICATION_FACTOR=2
         LOGD_TOPICS__DEFAULT_REPLICATION_FACTOR=3";
     assert!(!warns(&[overridden]));
+    let both = "KAFKA_DEFAULT_REPLICATION_FACTOR=2
+        KAFKA_MIN_INSYNC_REPLICAS=2";
+    assert!(!warns(&[both]), "a single copy is not offered");
+    assert!(warns(&[both, "LOGD_TOPICS__SINGLE_COPY=true"]));
 }
 
 #[test]
