@@ -178,6 +178,29 @@ fn operation() -> impl TypedValueParser<Value = Operation> {
 }
 
 impl What {
+    /// In Kafka's tools and in rpk, `--operation` also applies to `--group` and `--transactional-id`. A command is refused if
+    /// it could grant more, or deny something else, than its author meant.
+    fn check_shorthands(&self, allows: bool) -> Result<(), Failure> {
+        let given = &self.operation;
+        for (names, option, implied) in [
+            (&self.group, "group", Operation::Read),
+            (&self.transactional_id, "transactional-id", Operation::Write),
+        ] {
+            let is_unambiguous = given.iter().all(|operation| *operation == implied)
+                || allows && (given.contains(&implied) || given.contains(&Operation::All));
+            if !names.is_empty() && !is_unambiguous {
+                let implied = implied.name();
+                let failure = Failure::usage(format!(
+                    "--operation does not apply to --{option}, which always means {implied}"
+                ));
+                return Err(failure.hint(format!(
+                    "use --on-{option} to apply --operation to it, or give --{option} in a command of its own"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     fn has_unused_operation(&self) -> bool {
         let resources = [&self.topic, &self.on_group, &self.on_transactional_id];
         !self.operation.is_empty()
@@ -350,10 +373,11 @@ impl Shown for Rules {
 }
 
 pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
-    if let Action::Allow(what) | Action::Deny(what) = &action
-        && what.has_unused_operation()
-    {
-        context.out.warn("--operation has no effect without --topic, --on-group, --on-transactional-id, --on-cluster, --tree or --bucket");
+    if let Action::Allow(what) | Action::Deny(what) = &action {
+        what.check_shorthands(matches!(action, Action::Allow(_)))?;
+        if what.has_unused_operation() {
+            context.out.warn("--operation has no effect without --topic, --on-group, --on-transactional-id, --on-cluster, --tree or --bucket");
+        }
     }
     match action {
         Action::Allow(what) => add(context, what.acls(&[Operation::Read, Operation::Write])).await,

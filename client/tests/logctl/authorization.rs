@@ -240,13 +240,49 @@ fn lag_in_seconds_is_unknown_without_read_permission() {
     broker.admin("produce orders -k key --tombstone");
     broker.admin("group seek g --topic orders --to start --execute");
     broker.admin("acl allow User:CN=ann --operation describe --topic orders");
-    broker.admin("acl allow User:CN=ann --operation describe --group g");
+    broker.admin("acl allow User:CN=ann --operation describe --on-group g");
     for line in ["group describe g", "group lag g"] {
         let shown = broker.run(CERTIFICATE, line);
         let group = &shown.code(0).says("Read permission").json()[0];
         assert_eq!(group["lag"], 1);
         assert_eq!(group.get("lag_seconds"), Some(&Value::Null));
         assert!(broker.admin(line)[0]["lag_seconds"].is_u64());
+    }
+}
+
+#[test]
+fn an_operation_that_contradicts_a_shorthand_is_refused() {
+    let broker = SecuredBroker::start();
+    for (line, remedy) in [
+        (
+            "allow User:ann --operation describe --topic * --group *",
+            "--on-group",
+        ),
+        (
+            "allow User:ann --operation read --topic * --transactional-id *",
+            "--on-transactional-id",
+        ),
+        (
+            "deny User:ann --operation all --topic t --group g",
+            "--on-group",
+        ),
+    ] {
+        broker
+            .run(ADMIN, &format!("acl {line}"))
+            .code(2)
+            .says(remedy);
+    }
+    assert_eq!(broker.admin("acl list"), json!([]));
+    for line in [
+        "allow User:ann --operation read,describe",
+        "allow User:bob --operation all",
+        "deny User:eve --operation read",
+    ] {
+        let added = broker.admin(&format!("acl {line} --topic t --group g"));
+        assert_eq!(
+            [&added[0]["resource"], &added[0]["operation"]],
+            ["group", "read"]
+        );
     }
 }
 
