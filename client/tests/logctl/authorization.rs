@@ -251,6 +251,27 @@ fn lag_in_seconds_is_unknown_without_read_permission() {
 }
 
 #[test]
+fn the_lag_of_a_hidden_topic_is_unknown() {
+    let broker = SecuredBroker::start();
+    broker.admin("topic create orders");
+    broker.admin("produce orders -k key --tombstone");
+    broker.admin("group seek g --topic orders --to start --execute");
+    broker.admin("acl allow User:CN=ann --operation describe --on-group g");
+    for (line, code) in [("group describe g", 0), ("group lag g --fail-above 0", 5)] {
+        let shown = broker.run(CERTIFICATE, line);
+        let group = &shown.code(code).says("Describe permission").json()[0];
+        assert_eq!(group.get("lag"), Some(&Value::Null));
+    }
+    broker.admin("topic delete orders -y");
+    let all_deleted = broker.run(ADMIN, "group lag g");
+    assert!(
+        !all_deleted.err.contains("permission"),
+        "{}",
+        all_deleted.err
+    );
+}
+
+#[test]
 fn an_operation_that_contradicts_a_shorthand_is_refused() {
     let broker = SecuredBroker::start();
     for (line, remedy) in [

@@ -11,8 +11,8 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure, Tally};
 use logctl_common::lookup;
 use logctl_common::output::{Format, Shown, Table, count, joined, or_dash};
-use logd_client_core::error::{ConsumeError, MetadataError};
-use logd_client_core::{Admin, GroupDetails, MemberDetails, OffsetAt, TopicInfo};
+use logd_client_core::error::{AdminError, ConsumeError, MetadataError};
+use logd_client_core::{Admin, ErrorCode, GroupDetails, MemberDetails, OffsetAt, TopicInfo};
 use logd_client_tools::inspect::times;
 use serde::Serialize;
 
@@ -41,8 +41,11 @@ pub(super) struct Described {
     pub group_epoch: Option<i32>,
     pub assignment_epoch: Option<i32>,
     pub coordinator: String,
-    /// Over all partitions with a commit.
-    pub lag: i64,
+    /// Over all partitions with a commit. `None` instead of zero if some topics are hidden.
+    pub lag: Option<i64>,
+    /// The topics that the group may read and this user may not describe, as a phrase.
+    #[serde(skip)]
+    pub hidden: Option<String>,
     /// The largest of the partitions with a commit.
     pub lag_seconds: TimeLag,
     /// Why the timestamp of a record could not be read.
@@ -99,11 +102,17 @@ impl Described {
     fn known_lag(&self) -> Option<i64> {
         let is_known =
             self.partitions.is_empty() || self.partitions.iter().any(|at| at.lag.is_some());
-        is_known.then_some(self.lag)
+        self.lag.filter(|_| is_known)
     }
 
     /// A warning if the total omits partitions that may hold unread records.
     fn lag_warning(&self) -> Option<String> {
+        if let Some(topics) = &self.hidden {
+            return Some(format!(
+                "the lag of group {:?} is unknown without the Describe permission on {topics}",
+                self.group
+            ));
+        }
         let omitted = self
             .partitions
             .iter()
@@ -186,7 +195,7 @@ impl Described {
             at.lag_seconds = lag;
         }
         self.timestamp_error = error;
-        if self.known_lag().is_some() {
+        if self.known_lag().is_some() && self.hidden.is_none() {
             let counts = |at: &&Partition| {
                 at.lag.is_some() || offline.contains(&(at.topic.clone(), at.partition))
             };
@@ -352,9 +361,38 @@ pub(super) async fn describe_one(admin: &Admin, id: &str) -> Result<Described, F
         let leaderless = topic.partitions.iter().filter(|p| p.leader.is_none());
         offline.extend(leaderless.map(|p| (topic.name.clone(), p.index)));
     }
+    let hidden = hidden_topics(admin, &group, &topics, &wanted).await?;
     let mut described = described(group, &committed, &wanted, &starts, &ends);
+    described.lag.take_if(|lag| *lag == 0 && hidden.is_some());
+    described.hidden = hidden;
     described.add_time_lags(admin, &offline).await;
     Ok(described)
+}
+
+/// Brokers omit the topics that a user may not describe, and their offsets, as if they had been deleted.
+async fn hidden_topics(
+    admin: &Admin,
+    group: &GroupDetails,
+    topics: &[TopicInfo],
+    wanted: &BTreeSet<(String, i32)>,
+) -> Result<Option<String>, Failure> {
+    let is_listed = |name: &str| topics.iter().any(|topic| topic.name == name);
+    // A group without members exists for its offsets. Whoever may describe all topics sees this one.
+    if wanted.is_empty() && group.members.is_empty() && !is_listed("__consumer_offsets") {
+        return Ok(Some("its topics".into()));
+    }
+    let names: BTreeSet<&str> = wanted.iter().map(|(topic, _)| topic.as_str()).collect();
+    let mut hidden = Vec::new();
+    for name in names.into_iter().filter(|name| !is_listed(name)) {
+        match admin.describe_topic(name).await {
+            Ok(_) | Err(AdminError::Metadata(MetadataError::UnknownTopic { .. })) => {}
+            Err(error) if error.kafka_code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                hidden.push(format!("topic {name:?}"))
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(some(hidden.join(", ")))
 }
 
 /// The failure for a group that does not exist.
@@ -433,7 +471,8 @@ fn described(
     let partitions: Vec<Partition> = partitions.collect();
     let members = group.members.iter().map(Member::new);
     Described {
-        lag: partitions.iter().filter_map(|at| at.lag).sum(),
+        lag: Some(partitions.iter().filter_map(|at| at.lag).sum()),
+        hidden: None,
         members: members.collect(),
         partitions,
         group: group.id,

@@ -35,8 +35,10 @@ struct Lag {
     group: String,
     state: String,
     members: usize,
-    /// All that is to be read.
-    lag: u64,
+    /// All that is to be read. `None` instead of zero if some topics are hidden.
+    lag: Option<u64>,
+    #[serde(skip)]
+    hidden: Option<String>,
     /// Of these, what is in partitions without a committed offset.
     uncommitted_lag: u64,
     /// The part of `lag` that the topics no longer have.
@@ -80,7 +82,7 @@ impl Shown for Lags {
                 group.group.clone(),
                 group.state.clone(),
                 group.members.to_string(),
-                group.lag.to_string(),
+                or_dash(group.lag),
                 group.uncommitted_lag.to_string(),
                 or_dash(group.furthest.as_ref().map(Furthest::said)),
                 group.lag_seconds.to_string(),
@@ -203,7 +205,7 @@ impl Lag {
         let mut furthest: Option<Furthest> = None;
         let online = group.partitions.iter().filter(|at| at.end_offset.is_some());
         let lag_seconds = match unknown {
-            0 => TimeLag::largest(online.map(|at| at.lag_seconds)),
+            0 if group.hidden.is_none() => TimeLag::largest(online.map(|at| at.lag_seconds)),
             _ => TimeLag::Unknown,
         };
         for at in group.partitions {
@@ -228,7 +230,9 @@ impl Lag {
             group: group.group,
             state: group.state,
             members: group.members.len(),
-            lag: committed_lag + uncommitted_lag,
+            lag: Some(committed_lag + uncommitted_lag)
+                .filter(|lag| *lag > 0 || group.hidden.is_none()),
+            hidden: group.hidden,
             uncommitted_lag,
             furthest,
             deleted_unread,
@@ -241,10 +245,19 @@ impl Lag {
     /// What is wrong, if anything is.
     fn judge(&self, fail_above: Option<u64>) -> Option<Failure> {
         let id = &self.group;
-        if let Some(most) = fail_above.filter(|most| self.lag > *most) {
-            let lag = count(self.lag, "record");
+        if let Some((lag, most)) = self.lag.zip(fail_above).filter(|(lag, most)| lag > most) {
+            let lag = count(lag, "record");
             let message = format!("group {id:?} is {lag} behind, and the limit is {most}");
             return Some(Failure::new(Exit::CheckFailed, message));
+        }
+        if let Some(topics) = &self.hidden {
+            let message = format!(
+                "the lag of group {id:?} is unknown without the Describe permission on {topics}"
+            );
+            let failure = Failure::new(Exit::Unreachable, message);
+            return Some(failure.hint(
+                "grant it with `logctl acl allow PRINCIPAL --operation describe --topic TOPIC`",
+            ));
         }
         let unknown = match self.unknown_partitions {
             0 => return None,
@@ -278,7 +291,7 @@ mod tests {
             group: "readers".into(),
             state: "Stable".into(),
             coordinator: "127.0.0.1:9092".into(),
-            lag: 30,
+            lag: Some(30),
             members: Vec::new(),
             partitions: vec![
                 partition(0, Some(70), Some(100)),
@@ -294,7 +307,7 @@ mod tests {
     #[test]
     fn what_was_never_committed_counts_with_all_that_is_there() {
         let lag = lag(0);
-        assert_eq!((lag.lag, lag.uncommitted_lag), (70, 40));
+        assert_eq!((lag.lag, lag.uncommitted_lag), (Some(70), 40));
         let table = "\
 GROUP    STATE   MEMBERS  LAG  UNCOMMITTED  MAX-LAG  LAG-SECONDS
 readers  Stable        0   70           40  t/1: 40           60
