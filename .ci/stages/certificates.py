@@ -46,7 +46,7 @@ class Case:
         assert done.returncode == 0, f"{command}: {done.stdout[-500:]}"
 
     def authority(self, key=P256, sign=""):
-        self.sh(f"openssl req -x509 -newkey {key} {sign} -nodes -subj /CN=ca -keyout ca.key -out ca.crt")
+        self.sh(f"openssl req -x509 -newkey {key} {sign} -days 90 -nodes -subj /CN=ca -keyout ca.key -out ca.crt")
 
     def sign(self, name, options="", extensions=HOSTS):
         (self.home / "extensions").write_text(extensions.format(name=name))

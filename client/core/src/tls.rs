@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 
 use crate::dialer::Dialer;
@@ -189,6 +189,12 @@ impl Tls {
     /// If the TLS library rejects the configuration.
     pub fn without_certificate(&self) -> Result<Tls, TlsFileError> {
         Tls::with(Arc::clone(&self.authorities), None)
+    }
+
+    /// When a server's certificate, or a CA above it, expires, in seconds since the epoch. For `logctl`.
+    #[doc(hidden)]
+    pub fn chain_expiration(&self, chain: &[CertificateDer<'_>]) -> Option<i64> {
+        logd_crypto::chain_expiration(chain, self.authorities.certificates())
     }
 
     /// Opens a TLS connection for another ALPN protocol, such as `h2` for gRPC.

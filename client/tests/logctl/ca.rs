@@ -132,6 +132,24 @@ fn an_authority_is_renewed_and_what_it_issued_before_stays_good() {
 }
 
 #[test]
+fn a_certificate_expires_with_its_own_authority() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let run = |line: &str| run(folder.path(), &Vec::from_iter(line.split(' ')));
+    let read = |name: &str| fs::read(folder.path().join(name)).expect("a file");
+    for (pki, days) in [("short", 5), ("long", 900)] {
+        run(&format!("ca init {pki} --days {days}")).code(0);
+        run(&format!("ca issue {pki} --broker 127.0.0.1 --days 90")).code(0);
+    }
+    let both =
+        logd_client::Tls::new(&[read("short/ca.crt"), read("long/ca.crt")].concat()).expect("CAs");
+    let [short, long] = ["short", "long"].map(|pki| {
+        let chain = pem::certificates(&read(&format!("{pki}/127.0.0.1/tls.crt"))).expect("a chain");
+        both.chain_expiration(&chain).expect("a time")
+    });
+    assert_eq!((long - short + 43_200) / 86_400, 85);
+}
+
+#[test]
 fn written_certificates_are_reported_as_json() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = |line: &[&str]| run(folder.path(), &[&["ca", "-o", "json"], line].concat());

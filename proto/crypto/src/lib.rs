@@ -8,6 +8,7 @@
 
 mod ecdsa;
 mod error;
+mod expiration;
 mod identity;
 mod pinning;
 mod pkcs12;
@@ -19,6 +20,7 @@ mod secret;
 mod trust;
 
 pub use error::{FormatError, IdentityError};
+pub use expiration::chain_expiration;
 pub use identity::Identity;
 pub use provider::provider;
 pub use rejection::Rejection;

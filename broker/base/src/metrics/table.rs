@@ -82,7 +82,7 @@ declare_metrics! {
     TLS_HANDSHAKES_FAILED: Counter = "logd_tls_handshakes_failed_total";
     /// reloads of changed certificate files: applied (taken), or rejected with the old certificates kept (refused)
     TLS_RELOADS: Counter = "logd_tls_reloads_total", labels ["outcome"];
-    /// time until the first of this broker's certificates expires; absent without a certificate
+    /// time until the first of this broker's certificates or of their CAs expires; absent without a certificate
     TLS_CERTIFICATE_SECONDS: Gauge = "logd_tls_certificate_remaining_seconds";
     /// memory used by large requests that are being received or processed
     REQUEST_BYTES_HELD: Gauge = "logd_kafka_request_bytes_held";

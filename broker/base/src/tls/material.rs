@@ -49,7 +49,7 @@ pub struct Material {
     /// For brokers among themselves, which speak HTTP/2.
     of_brokers: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    /// When the certificate expires, in seconds since the epoch.
+    /// When the certificate or a CA above it expires, in seconds since the epoch.
     pub expires: i64,
     /// The names that the certificate is for.
     pub names: Vec<String>,
@@ -100,7 +100,10 @@ impl Material {
         let leaf = chain.first().map_or(&[][..], |leaf| &leaf[..]);
         let (_, leaf) =
             X509Certificate::from_der(leaf).map_err(|why| TlsError::new(&files.cert, why))?;
-        let (names, expires) = (host_names(&leaf), leaf.validity().not_after.timestamp());
+        let names = host_names(&leaf);
+        let trusted = trust.as_ref().map_or(&[][..], TrustStore::certificates);
+        let expires = logd_crypto::chain_expiration(&chain, trusted)
+            .unwrap_or(leaf.validity().not_after.timestamp());
         let mut warnings = Vec::from_iter(warnings::of_certificate(files, &leaf, &names));
         if let Some(trust) = &trust {
             warnings.extend(warnings::of_ca_file(files, &contents.ca, trust, &chain));

@@ -22,7 +22,6 @@ use holder::Holder;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 
-pub use holder::Said;
 pub use show::days_left;
 
 /// The files' names, which the library and brokers know too.

@@ -65,8 +65,8 @@ pub fn report_written(context: &Context, files: Vec<PathBuf>) -> Result<(), Fail
 }
 
 /// For how many days a certificate is still valid.
-pub fn days_left(said: &Said) -> i64 {
-    days(said.until - Timestamp::now().as_second())
+pub fn days_left(expiration: i64) -> i64 {
+    days(expiration - Timestamp::now().as_second())
 }
 
 /// The last hour counts as a day, and so does the first without.
@@ -88,7 +88,7 @@ fn of(file: PathBuf) -> Result<Issued, Failure> {
         Some(Holder::Broker(_)) => "broker",
         _ => "user",
     };
-    let days_left = days_left(&said);
+    let days_left = days_left(said.until);
     Ok(Issued {
         name: said
             .holder

@@ -16,7 +16,7 @@ use logd_proto::rpc::internal::admin as api;
 use serde::Serialize;
 
 use super::probe;
-use crate::ca::{Said, days_left};
+use crate::ca::days_left;
 
 /// From here on somebody should renew a certificate. Brokers' alert begins then too.
 const SOON_DAYS: i64 = 30;
@@ -28,7 +28,7 @@ struct Port {
     port: String,
     address: String,
     tls: String,
-    /// Of the certificate that it shows.
+    /// Of the certificate that it shows, or of a CA above it that expires earlier.
     days_left: Option<i64>,
     /// What is wrong; empty if nothing is.
     wrong: Vec<String>,
@@ -99,7 +99,7 @@ fn is_local(address: &str) -> bool {
     parsed.is_ok_and(|address| address.ip().is_loopback())
 }
 
-/// The days that the certificate there is still good for.
+/// The days until the certificate there, or a CA above it, expires.
 async fn shown(context: &Context, tls: &Tls, port: &api::Port) -> Result<i64, String> {
     let stream = tls
         .connect(&port.address, probe::protocol(port), context.timeout())
@@ -114,9 +114,8 @@ async fn shown(context: &Context, tls: &Tls, port: &api::Port) -> Result<i64, St
         error => error.to_string(),
     })?;
     let certificates = stream.get_ref().1.peer_certificates();
-    let first = certificates.and_then(<[_]>::first);
-    let first = first.ok_or("it presents no certificate")?;
-    Ok(days_left(&Said::of(first)?))
+    let expiration = certificates.and_then(|chain| tls.chain_expiration(chain));
+    Ok(days_left(expiration.ok_or("it presents no certificate")?))
 }
 
 /// Whether a Kafka listener's certificate comes from these CAs, whatever else may be wrong with it.
@@ -160,7 +159,7 @@ pub(super) async fn run(
             if let Some(tls) = tls.filter(|_| port.tls != "off" && reached) {
                 match shown(context, tls, &port).await {
                     Ok(days) if days < SOON_DAYS => {
-                        wrong.push("its certificate expires soon".to_owned());
+                        wrong.push("its certificate expires soon, or that of its CA".to_owned());
                         left = Some(days);
                     }
                     Ok(days) => left = Some(days),
