@@ -150,6 +150,39 @@ fn a_certificate_expires_with_its_own_authority() {
 }
 
 #[test]
+fn an_authority_finds_its_certificate_in_a_bundle_and_keeps_the_others() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let run = |line: &str| run(folder.path(), &Vec::from_iter(line.split(' ')));
+    let read = |name: &str| fs::read(folder.path().join(name)).expect("a file");
+    run("ca init old --days 5").code(0);
+    run("ca init new").code(0);
+    let (old, new) = (read("old/ca.crt"), read("new/ca.crt"));
+    fs::write(folder.path().join("new/ca.crt"), &old).expect("a file");
+    run("ca issue new --user ann")
+        .code(1)
+        .says("belongs to ca.key");
+
+    let bundle = [&old[..], &new].concat();
+    fs::write(folder.path().join("new/ca.crt"), &bundle).expect("a file");
+    let issued = run("ca issue new --user ann -o json").code(0).json();
+    let chain = pem::certificates(&read("new/ann/tls.crt")).expect("a chain");
+    // It would expire with the old CA, if it named that one's key.
+    let expiration = logd_client::Tls::new(&bundle)
+        .expect("CAs")
+        .chain_expiration(&chain);
+    assert_eq!(
+        expiration.map(|at| at * 1_000),
+        issued[0]["valid_until_ms"].as_i64()
+    );
+
+    run("ca renew new --authority").code(0);
+    assert_eq!(run("ca show new -o json").json()[0]["days_left"], 3650);
+    let renewed = read("new/ca.crt");
+    assert!(renewed.starts_with(&old) && renewed != bundle);
+    assert_eq!(pem::certificates(&renewed).expect("CAs").len(), 2);
+}
+
+#[test]
 fn written_certificates_are_reported_as_json() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = |line: &[&str]| run(folder.path(), &[&["ca", "-o", "json"], line].concat());

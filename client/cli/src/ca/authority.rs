@@ -8,10 +8,12 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use logctl_common::failure::{Exit, Failure};
+use logd_proto::pem;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, Error, ExtendedKeyUsagePurpose,
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
 };
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::holder::Holder;
 use super::{AUTHORITY, AUTHORITY_KEY, read};
@@ -21,8 +23,10 @@ const NAME: &str = "logd development authority";
 const HOUR: Duration = Duration::from_secs(60 * 60);
 
 pub struct Authority {
-    /// Its certificate, for those who shall trust it.
+    /// Its certificate, for those who shall trust it. During a rotation, other CAs stand beside it.
     pub certificate: String,
+    /// The PEM block in it that belongs to the key.
+    pub own_block: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -33,9 +37,12 @@ impl Authority {
         Ok((certificate(&key, days)?, key.serialize_pem()))
     }
 
-    /// A new certificate for the same key: what it has issued stays good.
+    /// Its file with a new certificate for the same key: what it has issued stays good.
     pub fn renewed(&self, days: u32) -> Result<String, Failure> {
-        certificate(self.issuer.key(), days)
+        let renewed = certificate(self.issuer.key(), days)?;
+        Ok(self
+            .certificate
+            .replacen(&self.own_block, renewed.trim_end(), 1))
     }
 
     pub fn open(folder: &Path) -> Result<Authority, Failure> {
@@ -45,11 +52,22 @@ impl Authority {
         );
         let certificate = read(&folder.join(AUTHORITY)).map_err(|failure| failure.hint(&hint))?;
         let key = read(&folder.join(AUTHORITY_KEY)).map_err(|failure| failure.hint(&hint))?;
-        let issuer = KeyPair::from_pem(&key)
-            .and_then(|key| Issuer::from_ca_cert_pem(&certificate, key))
-            .map_err(|error| failed(&folder.display().to_string(), &error))?;
+        let unusable = |error| failed(&folder.display().to_string(), &error);
+        let key = KeyPair::from_pem(&key).map_err(unusable)?;
+        let own_block = block_of(&certificate, &key)
+            .ok_or_else(|| {
+                let message = format!(
+                    "no certificate in {} belongs to {AUTHORITY_KEY}",
+                    folder.join(AUTHORITY).display()
+                );
+                Failure::new(Exit::Failed, message)
+                    .hint("add this CA's own certificate to that file")
+            })?
+            .to_owned();
+        let issuer = Issuer::from_ca_cert_pem(&own_block, key).map_err(unusable)?;
         Ok(Authority {
             certificate,
+            own_block,
             issuer,
         })
     }
@@ -88,6 +106,18 @@ impl Authority {
         };
         issued().map_err(|error| failed(holder.name(), &error))
     }
+}
+
+/// The PEM block of the first certificate for this key.
+fn block_of<'a>(bundle: &'a str, key: &KeyPair) -> Option<&'a str> {
+    let blocks = bundle.split_inclusive("-----END CERTIFICATE-----");
+    let mut blocks =
+        blocks.filter_map(|text| Some(&text[text.rfind("-----BEGIN CERTIFICATE-----")?..]));
+    blocks.find(|block| {
+        let found = pem::certificates(block.as_bytes()).unwrap_or_default();
+        let parsed = found.first().map(|der| X509Certificate::from_der(der));
+        matches!(parsed, Some(Ok((_, parsed))) if *parsed.public_key().subject_public_key.data == *key.public_key_raw())
+    })
 }
 
 /// An authority's own certificate.

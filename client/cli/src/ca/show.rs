@@ -8,6 +8,7 @@ use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table};
 use serde::Serialize;
 
+use super::authority::Authority;
 use super::holder::{Holder, Said};
 use super::issue::folders;
 use super::{AUTHORITY, CERTIFICATE, read};
@@ -78,7 +79,13 @@ fn days(seconds: i64) -> i64 {
 }
 
 fn of(file: PathBuf) -> Result<Issued, Failure> {
-    let said = Said::read(read(&file)?.as_bytes());
+    // A CA's file may begin with other CAs.
+    let folder = file.parent().filter(|_| file.ends_with(AUTHORITY));
+    let text = match folder.and_then(|folder| Authority::open(folder).ok()) {
+        Some(authority) => authority.own_block,
+        None => read(&file)?,
+    };
+    let said = Said::read(text.as_bytes());
     let said = said.map_err(|why| {
         let message = format!("{}: {why}", file.display());
         Failure::new(Exit::Failed, message)
