@@ -82,11 +82,23 @@ impl<'a, C> BrokerQuery<'a, C> {
             .filter(|_| is_called)
             .ok_or(QueryError::Dead)?;
         let response = Box::pin(async {
-            let channel = self.cluster.peers.connector().open(&broker.rpc).await;
+            let connector = self.cluster.peers.connector();
+            let channel = connector.open(&broker.rpc).await;
             let channel = channel.map_err(|error| QueryError::Failed(error.to_string()))?;
             match call((self.client)(channel)).await {
                 Ok(response) => Ok(response.into_inner()),
                 Err(status) if status.code() == Code::Unimplemented => Err(QueryError::Unsupported),
+                // Only a failure of the transport has a source.
+                Err(status) if std::error::Error::source(&status).is_some() => Err(
+                    QueryError::Failed(match connector.refusal_alert(&broker.rpc).await {
+                        Some(alert) => format!(
+                            "it refuses the certificate of broker {} (TLS alert {alert}): check that the certificate is valid, \
+                             and that its CA is in every broker's tls.ca_file",
+                            self.cluster.node_id()
+                        ),
+                        None => status.message().to_owned(),
+                    }),
+                ),
                 Err(status) => Err(QueryError::Failed(status.message().to_owned())),
             }
         });

@@ -10,14 +10,21 @@ use crate::config::start::TlsMode;
 use crate::tls::{Certificates, broker_names};
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tonic::codegen::http::Uri;
 use tonic::transport::Channel;
+
+/// Two round trips between brokers.
+const ALERT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Who counts as a broker, and with what this one shows that it is one.
 #[derive(Debug, Clone)]
@@ -99,6 +106,30 @@ impl Connector {
         self.channel(address).await.map(|(channel, _)| channel)
     }
 
+    /// The TLS alert with which a peer refuses this broker's connections, if it does. In TLS 1.3 it follows the client's
+    /// handshake, so a gRPC call sees only that its connection has closed.
+    pub fn refusal_alert<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let security = self
+                .security
+                .as_ref()
+                .filter(|_| self.mode() != TlsMode::Off)?;
+            let (endpoint, config) = (
+                endpoint(address).ok()?,
+                security.certificates.now().client(),
+            );
+            let first_byte = async { handshake(endpoint.uri(), config).await?.read_u8().await };
+            let error = tokio::time::timeout(ALERT_TIMEOUT, first_byte)
+                .await
+                .ok()?
+                .err()?;
+            match error.get_ref()?.downcast_ref::<rustls::Error>()? {
+                rustls::Error::AlertReceived(alert) => Some(format!("{alert:?}")),
+                _ => None,
+            }
+        })
+    }
+
     /// A connection, and whether it is encrypted.
     pub(super) fn channel<'a>(
         &'a self,
@@ -133,17 +164,21 @@ impl Connector {
     }
 }
 
+async fn handshake(uri: &Uri, config: Arc<ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
+    let host = uri.host().unwrap_or_default();
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let socket = TcpStream::connect((host, uri.port_u16().unwrap_or(0))).await?;
+    socket.set_nodelay(true)?;
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    TlsConnector::from(config).connect(name, socket).await
+}
+
 async fn encrypted(address: &str, security: &Security) -> Result<Channel, RpcError> {
     let (certificates, peers) = (security.certificates.now(), security.peers.clone());
     let connect = move |uri: Uri| {
         let (config, peers) = (certificates.client(), peers.clone());
         async move {
-            let host = uri.host().unwrap_or_default();
-            let host = host.trim_start_matches('[').trim_end_matches(']');
-            let socket = TcpStream::connect((host, uri.port_u16().unwrap_or(0))).await?;
-            socket.set_nodelay(true)?;
-            let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-            let stream = TlsConnector::from(config).connect(name, socket).await?;
+            let stream = handshake(&uri, config).await?;
             let shown = stream.get_ref().1.peer_certificates();
             let shown = shown.and_then(|all| all.first());
             match shown.is_some_and(|certificate| !broker_names(certificate, &peers).is_empty()) {
