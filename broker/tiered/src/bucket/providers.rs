@@ -5,7 +5,7 @@
 
 use super::url::{BucketUrl, Provider};
 use logd_base::config::start::RemoteConfig;
-use object_store::aws::{AmazonS3Builder, Checksum};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
@@ -132,7 +132,14 @@ fn s3(
     credentials: Option<&str>,
 ) -> BuildResult<AmazonS3Builder> {
     let mut builder = match credentials.map(KeyFile::parse).transpose()? {
-        None => AmazonS3Builder::from_env(),
+        None => {
+            check_aws_identity(&variable)?;
+            match variable("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
+                Some(endpoint) => AmazonS3Builder::from_env()
+                    .with_metadata_endpoint(endpoint.trim_end_matches('/')),
+                None => AmazonS3Builder::from_env(),
+            }
+        }
         Some(keys) => {
             let builder = AmazonS3Builder::new()
                 .with_access_key_id(keys.require("aws_access_key_id")?)
@@ -144,10 +151,14 @@ fn s3(
         }
     };
     if let Some(endpoint) = &config.endpoint {
-        builder = builder.with_endpoint(match config.virtual_hosted {
+        let endpoint = match config.virtual_hosted {
             true => virtual_host(endpoint, bucket)?,
             false => endpoint.clone(),
-        });
+        };
+        // AWS_ENDPOINT_URL_S3 would take precedence over the first.
+        builder = builder
+            .with_endpoint(&endpoint)
+            .with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
     }
     if config.virtual_hosted {
         builder = builder.with_virtual_hosted_style_request(true);
@@ -171,6 +182,54 @@ fn s3(
     Ok(builder
         .with_bucket_name(bucket)
         .with_checksum_algorithm(Checksum::SHA256))
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Fails if AWS's SDKs would take another identity than `object_store`, which ignores some of their variables.
+fn check_aws_identity(variable: &dyn Fn(&str) -> Option<String>) -> Result<(), String> {
+    let is_set = |name: &str| variable(name).is_some();
+    let unsupported = |name: &str, remedy: &str| {
+        Err(format!(
+            "remote.credentials=instance does not support {name}: {remedy}"
+        ))
+    };
+    if is_set("AWS_ACCESS_KEY_ID")
+        || is_set("AWS_WEB_IDENTITY_TOKEN_FILE") && is_set("AWS_ROLE_ARN")
+    {
+        return Ok(());
+    }
+    let profiles = [
+        "AWS_PROFILE",
+        "AWS_DEFAULT_PROFILE",
+        "AWS_SHARED_CREDENTIALS_FILE",
+    ];
+    if let Some(name) = profiles.into_iter().find(|name| is_set(name)) {
+        return unsupported(
+            name,
+            "unset it, or put the profile's keys into remote.credentials_file",
+        );
+    }
+    if is_set("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
+        return Ok(());
+    }
+    if is_set("AWS_CONTAINER_CREDENTIALS_FULL_URI") {
+        return match is_set("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
+            true => Ok(()),
+            false => unsupported(
+                "AWS_CONTAINER_CREDENTIALS_FULL_URI without a token file",
+                "set AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+            ),
+        };
+    }
+    match variable("AWS_EC2_METADATA_DISABLED") {
+        Some(value) if value.eq_ignore_ascii_case("true") => Err(
+            "AWS_EC2_METADATA_DISABLED forbids the instance's role, and the environment has no other identity: unset it, or use remote.credentials_file".into(),
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// `object_store` takes a virtual-hosted endpoint as it is, but a restore opens other buckets with the same settings.
@@ -258,6 +317,7 @@ mod tests {
         let builder = s3("logs", &config, keys).unwrap();
         for (name, value) in [
             ("endpoint", "http://logs.localhost:1"),
+            ("aws_endpoint_url_s3", "http://logs.localhost:1"),
             ("virtual_hosted_style_request", "true"),
             ("aws_server_side_encryption", "aws:kms"),
             ("aws_sse_kms_key_id", "key"),
@@ -293,6 +353,47 @@ mod tests {
             }
         ));
         assert!(!builds("file:///logs", config));
+    }
+
+    #[test]
+    fn an_aws_identity_that_would_be_ignored_is_refused() {
+        for (names, refused_for) in [
+            ("", None),
+            ("PROFILE", Some("AWS_PROFILE")),
+            ("PROFILE ACCESS_KEY_ID EC2_METADATA_DISABLED", None),
+            ("PROFILE WEB_IDENTITY_TOKEN_FILE ROLE_ARN", None),
+            (
+                "SHARED_CREDENTIALS_FILE ROLE_ARN",
+                Some("AWS_SHARED_CREDENTIALS_FILE"),
+            ),
+            (
+                "CONTAINER_CREDENTIALS_FULL_URI CONTAINER_AUTHORIZATION_TOKEN",
+                Some("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
+            ),
+            (
+                "CONTAINER_CREDENTIALS_FULL_URI CONTAINER_AUTHORIZATION_TOKEN_FILE",
+                None,
+            ),
+            (
+                "CONTAINER_CREDENTIALS_RELATIVE_URI EC2_METADATA_DISABLED",
+                None,
+            ),
+            ("EC2_METADATA_DISABLED", Some("AWS_EC2_METADATA_DISABLED")),
+        ] {
+            let variable = |name: &str| {
+                names
+                    .split(' ')
+                    .any(|set| name == format!("AWS_{set}"))
+                    .then(|| "true".to_owned())
+            };
+            let error = check_aws_identity(&variable).err();
+            assert_eq!(error.is_some(), refused_for.is_some(), "{names}: {error:?}");
+            assert!(
+                error
+                    .unwrap_or_default()
+                    .contains(refused_for.unwrap_or_default())
+            );
+        }
     }
 
     #[test]
