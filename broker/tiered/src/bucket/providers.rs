@@ -6,7 +6,7 @@
 use super::url::{BucketUrl, Provider};
 use logd_base::config::start::RemoteConfig;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
-use object_store::azure::MicrosoftAzureBuilder;
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
@@ -76,12 +76,17 @@ pub fn build(
         }
         Provider::Gcs => {
             let builder = gcs(config, credentials).with_bucket_name(&url.bucket);
-            Arc::new(
-                builder
-                    .with_client_options(options()?)
-                    .with_retry(retry)
-                    .build()?,
-            )
+            let built = builder
+                .with_client_options(options()?)
+                .with_retry(retry)
+                .build();
+            Arc::new(built.map_err(|error| match credentials {
+                Some(_) => error.to_string(),
+                None => format!(
+                    "{error}. Workload Identity Federation files (external_account) are not supported: use the metadata service, \
+                     or a service account's key in remote.credentials_file"
+                ),
+            })?)
         }
         Provider::Azure => {
             let builder = azure(config, credentials)?.with_container_name(&url.bucket);
@@ -256,7 +261,20 @@ fn gcs(config: &RemoteConfig, credentials: Option<&str>) -> GoogleCloudStorageBu
 
 fn azure(config: &RemoteConfig, credentials: Option<&str>) -> BuildResult<MicrosoftAzureBuilder> {
     let builder = match credentials.map(KeyFile::parse).transpose()? {
-        None => MicrosoftAzureBuilder::from_env(),
+        None => {
+            let builder = MicrosoftAzureBuilder::from_env();
+            let value = |key| builder.get_config_value(&key);
+            if value(AzureConfigKey::AccountName).is_some()
+                || value(AzureConfigKey::UseEmulator).is_some_and(|v| v != "false")
+            {
+                builder
+            } else {
+                // The Azure CLI's name for it.
+                builder.with_account(variable("AZURE_STORAGE_ACCOUNT").ok_or(
+                    "an Azure identity names no storage account: set AZURE_STORAGE_ACCOUNT_NAME",
+                )?)
+            }
+        }
         Some(keys) => MicrosoftAzureBuilder::new()
             .with_account(keys.require("account_name")?)
             .with_access_key(keys.require("account_key")?),
