@@ -153,7 +153,7 @@ async fn unknown_prefixes(context: &TieredContext) -> Result<Vec<String>> {
         known.extend(view.remote.deleted.iter().map(|topic| topic.id.to_string()));
     }
     names.retain(|name| !known.contains(name));
-    Ok(names)
+    context.directory.with_objects(names).await
 }
 
 /// Empties the directories of deleted topics after the delete delay.

@@ -20,6 +20,8 @@ pub(crate) const OWNERS: &str = "owner";
 /// In the directory of a deleted topic.
 pub(crate) const DELETION_MARKERS: &str = "deleted";
 
+const CONCURRENT_LISTINGS_MAX: usize = 16;
+
 /// The text of a blocked probe. Its first byte counts.
 const CONFLICT: &[u8] = b"! Two clusters have used this prefix.\n";
 
@@ -43,7 +45,12 @@ pub trait Bucket: std::fmt::Debug + Send + Sync {
     /// All objects below a directory, at any depth and in any order.
     async fn list(&self, directory: &str) -> Result<Vec<ListedObject>>;
 
-    /// The names of a directory's subdirectories.
+    /// Whether any object is below a directory.
+    async fn has_objects(&self, directory: &str) -> Result<bool> {
+        Ok(!self.list(directory).await?.is_empty())
+    }
+
+    /// The names of a directory's subdirectories. Some stores keep listing those that have become empty.
     async fn subdirectories(&self, directory: &str) -> Result<Vec<String>>;
 
     async fn copy(&self, from: &str, to: &str) -> Result<()>;
@@ -77,6 +84,27 @@ impl Directory {
 
     pub(crate) async fn list(&self) -> Result<Vec<ListedObject>> {
         self.bucket.list(&self.path).await
+    }
+
+    /// Those of these subdirectories that have objects.
+    pub(crate) async fn with_objects(&self, names: Vec<String>) -> Result<Vec<String>> {
+        let mut found = Vec::new();
+        for names in names.chunks(CONCURRENT_LISTINGS_MAX) {
+            let paths: Vec<_> = names.iter().map(|name| self.path_of(name)).collect();
+            let checks: Vec<_> = paths
+                .iter()
+                .map(|path| self.bucket.has_objects(path))
+                .collect();
+            let results = futures_util::future::try_join_all(checks).await?;
+            found.extend(
+                names
+                    .iter()
+                    .zip(results)
+                    .filter(|(_, has_objects)| *has_objects)
+                    .map(|(name, _)| name.clone()),
+            );
+        }
+        Ok(found)
     }
 
     pub(crate) fn probe_path(&self, probe: u64) -> String {

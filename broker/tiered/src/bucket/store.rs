@@ -262,6 +262,13 @@ impl Bucket for StoreBucket {
         .await
     }
 
+    async fn has_objects(&self, directory: &str) -> Result<bool> {
+        self.run("list", directory, 0, |store, path| async move {
+            Ok(store.list(Some(&path)).try_next().await?.is_some())
+        })
+        .await
+    }
+
     async fn subdirectories(&self, directory: &str) -> Result<Vec<String>> {
         let listed = self
             .run("list", directory, 0, |store, path| async move {

@@ -116,6 +116,9 @@ impl SourceCluster {
             })
         };
         let mut topics: Vec<_> = names.into_iter().filter_map(unlisted).collect();
+        let names = topics.iter().map(|topic| topic.name.clone()).collect();
+        let with_objects = self.directory.with_objects(names).await?;
+        topics.retain(|topic| with_objects.contains(&topic.name));
         if topics.is_empty() {
             return Ok(topics);
         }

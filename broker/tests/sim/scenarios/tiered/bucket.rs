@@ -241,6 +241,7 @@ async fn check_contract(root: Directory) -> Result<()> {
     bucket.delete(Vec::new()).await?;
     assert!(list("1").await?.is_empty());
     assert_eq!(bucket.subdirectories(&root.path).await?, ["10"]);
+    assert!(bucket.has_objects(&path("10")).await? && !bucket.has_objects(&path("1")).await?);
     assert_eq!(bucket.get(&path("10/copy"), 0..6).await?, "abcdef");
     Ok(())
 }
