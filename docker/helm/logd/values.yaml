@@ -102,6 +102,11 @@ tolerations: []
 # Replaces the constraint of zones.enabled.
 topologySpreadConstraints: []
 priorityClassName: ""
+# The pods' cloud identity, for remote.credentials = "instance". Without a name, a created account is named like the release.
+serviceAccount:
+  create: false
+  name: ""
+  annotations: {}
 podAnnotations: {}
 podLabels: {}
 extraEnv: []

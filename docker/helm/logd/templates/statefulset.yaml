@@ -32,6 +32,11 @@ spec:
         {{- end }}
     spec:
       automountServiceAccountToken: false
+      {{- /* Values that `helm upgrade --reuse-values` takes from an earlier release lack the key. */}}
+      {{- $account := .Values.serviceAccount | default dict }}
+      {{- if or $account.create $account.name }}
+      serviceAccountName: {{ $account.name | default (include "logd.name" .) | quote }}
+      {{- end }}
       # Variables that Kubernetes sets for the Service logd look like settings.
       enableServiceLinks: false
       # A graceful shutdown can take 30 seconds.
