@@ -377,9 +377,11 @@ async fn hidden_topics(
     wanted: &BTreeSet<(String, i32)>,
 ) -> Result<Option<String>, Failure> {
     let is_listed = |name: &str| topics.iter().any(|topic| topic.name == name);
-    // A group without members exists for its offsets. Whoever may describe all topics sees this one.
-    if wanted.is_empty() && group.members.is_empty() && !is_listed("__consumer_offsets") {
-        return Ok(Some("its topics".into()));
+    // Without assignments, only its offsets name a group's topics. Whoever may describe all topics sees the internal one.
+    let reads_topics = matches!(group.protocol_type.as_str(), "" | "consumer" | "share");
+    let has_assignments = group.state == "Stable";
+    if wanted.is_empty() && reads_topics && !has_assignments && !is_listed("__consumer_offsets") {
+        return Ok(Some("the topics that it may read".into()));
     }
     let names: BTreeSet<&str> = wanted.iter().map(|(topic, _)| topic.as_str()).collect();
     let mut hidden = Vec::new();

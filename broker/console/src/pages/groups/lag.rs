@@ -137,7 +137,11 @@ pub(super) async fn count_records(
         notices.warn(format!("The lag in {partitions} is unknown: {error}."));
     }
     for group in &mut groups {
-        group.retain_mut(|at| at.count(&starts, &ends));
+        // Brokers omit a topic that the viewer may not describe, as if it had been deleted.
+        group.retain_mut(|at| {
+            at.count(&starts, &ends)
+                || !viewer.permits(Operation::Describe, ResourceKind::Topic, &at.topic)
+        });
     }
 }
 
