@@ -211,7 +211,10 @@ fn check_aws_identity(variable: &dyn Fn(&str) -> Option<String>) -> Result<(), S
         "AWS_DEFAULT_PROFILE",
         "AWS_SHARED_CREDENTIALS_FILE",
     ];
-    if let Some(name) = profiles.into_iter().find(|name| is_set(name)) {
+    if let Some(name) = profiles
+        .into_iter()
+        .find(|name| variable(name).is_some_and(|value| value != "/dev/null"))
+    {
         return unsupported(
             name,
             "unset it, or put the profile's keys into remote.credentials_file",
