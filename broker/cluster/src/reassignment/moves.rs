@@ -9,7 +9,7 @@
 
 use super::copies::{CopyBlocker, CopyMonitor, CopyTotals};
 use super::slots::{CopyKind, CopySlots};
-use super::voters::{Step, is_majority, partition_step, restore_targets};
+use super::voters::{Step, interim_targets, is_majority, partition_step, restore_targets};
 use crate::failover::host::TwoReplicaFailover;
 use crate::leaders::claims::ClaimQueue;
 use crate::leaders::manager::LeadershipManager;
@@ -183,7 +183,8 @@ impl ReassignmentTask {
             let is_ready = |disk| alive(disk) && (!failed_over || self.failover.may_promote(disk));
             let wanted = match state.remote.restores.contains_key(&TopicId(key.0)) && !failed_over {
                 true => restore_targets(&now, wanted, alive),
-                false => wanted,
+                false if failed_over || topic.moves.contains_key(&key.1) => wanted,
+                false => interim_targets(&now, wanted, alive),
             };
             // A drain does not wait for a copy.
             let drain = drain.filter(|_| state.duty(node) == Duty::Draining && !now.changing);

@@ -123,6 +123,26 @@ pub fn restore_targets(
     }
 }
 
+/// The members that a partition without a reassignment should have for now. A cancelled reassignment can leave it with other
+/// and fewer voters than its assigned replicas. While one of those is away, the live ones vote beside the current voters.
+pub fn interim_targets(
+    now: &Members,
+    wanted: Vec<DiskId>,
+    alive: impl Fn(DiskId) -> bool,
+) -> Vec<DiskId> {
+    let missing = wanted
+        .iter()
+        .copied()
+        .filter(|disk| !now.voters.contains(disk));
+    let (mut live, away): (Vec<_>, Vec<_>) = missing.partition(|disk| alive(*disk));
+    // A lost voter is replaced first.
+    if live.is_empty() || away.is_empty() || !now.voters.iter().all(|voter| alive(*voter)) {
+        return wanted;
+    }
+    live.extend(&now.voters);
+    live
+}
+
 /// A change of voters needs a caught-up majority of the new ones. Once its entry is appended, nothing commits without them.
 fn vote(
     now: &Members,
@@ -278,6 +298,21 @@ mod tests {
             next_step(&members(&[1, 2, 4], &[], &[]), &set(&[1, 2, 4]), &set(&[])),
             None
         );
+    }
+
+    #[test]
+    fn a_cancelled_reassignment_restores_its_live_replicas_without_the_one_that_is_away() {
+        let next = |now: &Members| {
+            step(
+                now,
+                &interim_targets(now, vec![2, 3, 4], |disk| disk != 4),
+                &[4],
+            )
+        };
+        let caught_up = [(2, 1_000), (3, 1_000)];
+        let promoted = next(&members(&[1, 2], &[3, 4], &caught_up));
+        assert_eq!(promoted, Some(Step::SetVoters(set(&[1, 2, 3]))));
+        assert_eq!(next(&members(&[1, 2, 3], &[4], &caught_up)), None);
     }
 
     fn step(now: &Members, wanted: &[u64], dead: &[u64]) -> Option<Step> {
