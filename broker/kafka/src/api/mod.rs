@@ -90,6 +90,8 @@ pub struct Context {
     pub request_bytes: usize,
     /// The version of the connection's last ApiVersions request.
     pub handshake_version: Option<i16>,
+    /// That request named franz-go as the client's software.
+    pub is_franz_go: bool,
 }
 
 /// The outcome of a request.

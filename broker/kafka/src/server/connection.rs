@@ -167,6 +167,7 @@ struct ConnectionState<S, H> {
     id: u64,
     registration: ClientRegistration,
     handshake_version: Option<i16>,
+    is_franz_go: bool,
     /// The last value of `connection.settings.limits`.
     limits: ConnectionLimits,
     /// All connections share the watch channels. `SelectAll` touches one only when it has changed.
@@ -207,6 +208,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             ),
             id,
             handshake_version: None,
+            is_franz_go: false,
             limits,
             changes: select_all([
                 changes_of(&connection.stopping),
@@ -427,9 +429,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             version,
             request_bytes,
             handshake_version: self.handshake_version,
+            is_franz_go: self.is_franz_go,
         };
         let mut timer = handler.request_timer(&context);
         let request = timer.measure(|| Request::decode(api, version, body))?;
+        if let Request::ApiVersions(request) = &request {
+            self.is_franz_go = request.client_software_name.as_str() == "kgo";
+        }
         if api == ApiKey::Produce {
             self.has_produce_quota = timer.has_quota() || handler.has_produce_quota(&context);
         }

@@ -46,6 +46,7 @@ mod tests {
                 version,
                 request_bytes: 0,
                 handshake_version,
+                is_franz_go: false,
             };
             assert_eq!(retry_behavior(&context), expected, "{handshake_version:?}");
         }

@@ -112,6 +112,7 @@ pub(super) struct PendingBatch {
     pub appended: Option<Appended>,
     /// The client waits for as many replicas as the topic wants.
     pub for_all: bool,
+    pub is_franz_go: bool,
 }
 
 impl PendingBatch {
@@ -133,7 +134,9 @@ impl PendingBatch {
                     .unwrap_or(self.append_time),
                 ..ProducePartitionResponse::appended(index, base_offset, log_start)
             },
-            Err(error) => ProduceError::append_failed(&error, version).into_response(index),
+            Err(error) => {
+                ProduceError::append_failed(&error, version, self.is_franz_go).into_response(index)
+            }
         }
     }
 

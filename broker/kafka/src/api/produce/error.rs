@@ -33,8 +33,12 @@ impl ProduceError {
         Self::new(ErrorCode::UnknownServerError, &error.to_string())
     }
 
-    pub fn append_failed(error: &AppendError, version: i16) -> Self {
-        let code = errors::understood(ApiKey::Produce, version, errors::append(error));
+    pub fn append_failed(error: &AppendError, version: i16, is_franz_go: bool) -> Self {
+        let code = match error {
+            // After other errors franz-go retries only with new metadata, which it fetches at most every 5 s.
+            AppendError::RetryInOrder { .. } if is_franz_go => ErrorCode::RequestTimedOut,
+            _ => errors::understood(ApiKey::Produce, version, errors::append(error)),
+        };
         Self::new(code, &error.to_string())
     }
 
