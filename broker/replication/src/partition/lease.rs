@@ -112,6 +112,16 @@ impl LeaderLease {
         self.reaches_majority().then_some(term)
     }
 
+    /// A former leader names its successor, and the next epoch, before the election. An error would make a client that comes
+    /// with that epoch back off for seconds, so its read waits as a write does.
+    pub(super) async fn wait_for_epoch(&self, epoch: i32) {
+        let role = self.replica.raft.role();
+        if role.expected == Some(self.replica.id) && epoch >= self.replica.epoch_of(role.term) {
+            // Boxed, to keep the future of every read small.
+            drop(Box::pin(timeout(ELECTION_WAIT, self.wait_for_election())).await);
+        }
+    }
+
     /// Waits while this replica is expected to lead, but does not serve yet.
     async fn wait_for_election(&self) {
         let mut changes = self.replica.raft.role_changes();

@@ -201,6 +201,7 @@ impl LogReader {
         if self.confirmed_epoch(found).is_some() {
             return Ok(());
         }
+        self.lease.wait_for_epoch(found).await;
         let leadership = self.replica.leadership();
         let current = leadership.epoch;
         fence(found, current)?;
@@ -270,6 +271,11 @@ impl LogReader {
     /// # Errors
     /// Leadership and fencing, an offset outside the log, or a damaged or unreadable file.
     pub async fn read(&self, request: ReadRequest) -> Result<ReadOutcome, ReadError> {
+        if request.from == ReadFrom::FormerLeader && !self.replica.raft.is_serving() {
+            self.lease
+                .wait_for_epoch(request.current_leader_epoch)
+                .await;
+        }
         let by = match request.from {
             ReadFrom::Leader => ServedBy::Leader,
             _ if self.replica.raft.outlook().leads => ServedBy::Leader,
