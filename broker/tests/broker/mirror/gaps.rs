@@ -177,9 +177,12 @@ async fn a_gap_fails_the_topic_only_if_it_hides_a_tombstone() {
             *first >= 2 + i64::from(value.is_none())
         })
         .await;
-        alter(&source, topic, &[("delete.retention.ms", "86400000")])
-            .await
-            .unwrap();
+        // The link may have copied the 0, and would then rightly fail the topic for its lag.
+        for broker in [&source, &target.broker] {
+            alter(broker, topic, &[("delete.retention.ms", "86400000")])
+                .await
+                .unwrap();
+        }
         target.change(Action::Resume, &[topic]).await;
     }
     target.change(Action::Promote, &["updated"]).await;
