@@ -245,6 +245,15 @@ impl MetadataClient {
         })
     }
 
+    /// As [`Self::propose_moves`], for a task that plans a refused move again in its next round.
+    pub(super) async fn propose_planned_moves(&self, command: Command) -> Result<(), CommandError> {
+        let results = self.propose_moves(command).await?;
+        for why in results.into_iter().filter_map(Result::err) {
+            debug!(%why, "a move was refused, and will be planned again");
+        }
+        Ok(())
+    }
+
     /// Reserves a block of producer IDs for this broker.
     pub(super) async fn allocate_producer_ids(&self) -> Result<Range<i64>, CommandError> {
         let node = self.node_id();

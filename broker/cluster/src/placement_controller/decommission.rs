@@ -97,15 +97,7 @@ impl Decommissioner {
                 "moving partitions off a broker"
             );
             let command = Command::SetTargets { moves };
-            for why in self
-                .metadata
-                .propose_moves(command)
-                .await?
-                .into_iter()
-                .filter_map(Result::err)
-            {
-                debug!(node, %why, "a move was refused, and will be planned again");
-            }
+            self.metadata.propose_planned_moves(command).await?;
         }
         Ok(blocked)
     }

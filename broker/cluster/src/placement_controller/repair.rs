@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use tracing::{debug, info};
+use tracing::info;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -116,15 +116,7 @@ impl PlacementRepairer {
                 "repairing the placement of replicas"
             );
             let command = Command::RepairTargets { repairs };
-            for why in self
-                .metadata
-                .propose_moves(command)
-                .await?
-                .into_iter()
-                .filter_map(Result::err)
-            {
-                debug!(%why, "a repair was refused, and will be planned again");
-            }
+            self.metadata.propose_planned_moves(command).await?;
         }
         Ok(())
     }
