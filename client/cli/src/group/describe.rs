@@ -377,7 +377,8 @@ async fn hidden_topics(
     wanted: &BTreeSet<(String, i32)>,
 ) -> Result<Option<String>, Failure> {
     let is_listed = |name: &str| topics.iter().any(|topic| topic.name == name);
-    // Without assignments, only its offsets name a group's topics. Whoever may describe all topics sees the internal one.
+    // Without assignments, a group's topics are known only from its committed offsets. A principal with Describe on all
+    // topics also sees __consumer_offsets, so its absence means that offsets may be hidden.
     let reads_topics = matches!(group.protocol_type.as_str(), "" | "consumer" | "share");
     let has_assignments = group.state == "Stable";
     if wanted.is_empty() && reads_topics && !has_assignments && !is_listed("__consumer_offsets") {
