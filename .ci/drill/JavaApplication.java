@@ -5,6 +5,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
@@ -13,9 +14,16 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** A producer and a group's consumer: JavaApplication BOOTSTRAP TOPIC PARTITIONS PATTERN_FILE. applications.py has the protocol. */
+/** A producer and a group's consumer: JavaApplication BOOTSTRAP TOPIC PARTITIONS PATTERN_FILE [TLS_DIRECTORY]. applications.py has the protocol. */
 public class JavaApplication {
     static byte[] pattern;
+    static final Map<String, Object> connection = new HashMap<>();
+
+    static Map<String, Object> withConnection(Map<String, Object> own) {
+        var settings = new HashMap<>(connection);
+        settings.putAll(own);
+        return settings;
+    }
 
     /** As in records.py. */
     static byte[] valueOf(long number) {
@@ -28,8 +36,8 @@ public class JavaApplication {
         return Arrays.equals(value, valueOf(number)) ? number : -1;
     }
 
-    static void consume(String bootstrap, String topic) {
-        Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "group.id", topic, "auto.offset.reset", "earliest");
+    static void consume(String topic) {
+        var settings = withConnection(Map.of("group.id", topic, "auto.offset.reset", "earliest"));
         var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
         consumer.subscribe(List.of(topic));
         while (true) {
@@ -40,15 +48,20 @@ public class JavaApplication {
     }
 
     public static void main(String[] arguments) throws Exception {
-        String bootstrap = arguments[0], topic = arguments[1];
+        connection.put("bootstrap.servers", arguments[0]);
+        if (arguments.length > 4) {
+            connection.putAll(Map.of("security.protocol", "SSL", "ssl.truststore.type", "PEM", "ssl.truststore.location", arguments[4] + "/ca.crt",
+                "ssl.keystore.type", "PEM", "ssl.keystore.location", arguments[4] + "/keystore.pem"));
+        }
+        String topic = arguments[1];
         int partitions = Integer.parseInt(arguments[2]);
         pattern = Files.readAllBytes(Path.of(arguments[3]));
-        var consumer = new Thread(() -> consume(bootstrap, topic));
+        var consumer = new Thread(() -> consume(topic));
         consumer.setDaemon(true);
         consumer.start();
 
         // A default batch holds one record. With five in flight, the producer itself would prolong every stall.
-        Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "batch.size", 256 << 10);
+        var settings = withConnection(Map.of("batch.size", 256 << 10));
         var producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
         new BufferedReader(new InputStreamReader(System.in)).lines().mapToInt(Integer::parseInt).forEach(number ->
             producer.send(new ProducerRecord<>(topic, number % partitions, null, valueOf(number)), (stored, error) ->

@@ -14,6 +14,7 @@ import time
 from confluent_kafka import Consumer, TopicPartition
 from drill.deployment import Setup
 from drill.records import PARTITIONS, PATTERN, History, number_of
+from drill.security import librdkafka_settings
 from harness.java import compiled, java
 from harness.report import DEADLINE, until
 
@@ -23,16 +24,19 @@ PRELOAD_IN_FLIGHT = 1000
 
 
 def command(setup: Setup, bootstrap: str, topic: str) -> list[str]:
+    certificates = [str(setup.pki.application)] if setup.pki else []
     if topic == "librdkafka":
-        return [sys.executable, str(HERE / "librdkafka_application.py"), bootstrap, topic]
+        return [sys.executable, str(HERE / "librdkafka_application.py"), bootstrap, topic, *certificates]
     pattern = setup.scratch / "pattern"
     pattern.write_bytes(PATTERN)
-    return [*java(setup.tools, compiled(setup.tools, HERE / "JavaApplication.java")), "JavaApplication", bootstrap, topic, str(PARTITIONS), str(pattern)]
+    program = [*java(setup.tools, compiled(setup.tools, HERE / "JavaApplication.java")), "JavaApplication"]
+    return [*program, bootstrap, topic, str(PARTITIONS), str(pattern), *certificates]
 
 
 class Application:
     def __init__(self, setup: Setup, bootstrap: str, topic: str, preload: int) -> None:
         self.topic, self.preload, self.history = topic, preload, History()
+        self.security = librdkafka_settings(setup.pki.operator) if setup.pki else {}
         self.rate = 0.0  # records per second, after the preload
         self.log_start = 0  # of every partition
         self.log_ends, self.positions = [0] * PARTITIONS, [0] * PARTITIONS  # as far as acknowledged, and as far as consumed
@@ -90,7 +94,7 @@ class Application:
         """Reads the whole topic as a consumer in `rack`. The application's own consumer sees only the end of the leaders' logs."""
         expected = {(number % PARTITIONS, offset): number for number, offset in self.history.offsets.copy().items() if offset >= self.log_start}
         settings = {"bootstrap.servers": bootstrap, "group.id": "verifier", "enable.auto.commit": False, "client.rack": rack,
-                    "fetch.queue.backoff.ms": 10, "fetch.wait.max.ms": 50}
+                    "fetch.queue.backoff.ms": 10, "fetch.wait.max.ms": 50, **self.security}
         deadline = time.monotonic() + DEADLINE
         with contextlib.closing(Consumer(settings)) as consumer:
             consumer.assign([TopicPartition(self.topic, partition, self.log_start) for partition in range(PARTITIONS)])

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from drill.relay import ROUND_TRIP_MS, Relay
+from drill.security import Pki
 from drill.volume import Volume
 from harness.broker import Logd
 from harness.logctl import Logctl, Result, checked
@@ -34,6 +35,7 @@ class Setup:
     bandwidth: int  # of each disk, in bytes per second
     deadline: int  # of each operation, in seconds
     settings: dict[str, str]
+    pki: Pki | None = None  # of a secured cluster
 
 
 class Node:
@@ -43,8 +45,11 @@ class Node:
         self.id, self.rack = 0, rack
         self.volume, self.relay = Volume(home, setup.disk_bytes), Relay(setup.tools, home, rpc)
         settings = {name: str(value) for name, value in SMALL_DISK.items()} | {"LOGD_NODE__RACK": rack, "LOGD_RPC__ADVERTISE": self.relay.address}
+        if setup.pki:
+            settings |= setup.pki.broker_settings(home.name)
         self.broker = Logd(setup.logd, home, settings | setup.settings, rpc=rpc, admin=free_port(), auto_create=None,
-                           data=self.volume.mountpoint / "data", name=home.name, log_path=home / "broker.log")
+                           data=self.volume.mountpoint / "data", name=home.name, log_path=home / "broker.log",
+                           tls=setup.pki and setup.pki.operator_context())
 
     def stop(self) -> None:
         """The relay ends too, so that peers' connections are refused."""
@@ -115,6 +120,8 @@ class Deployment:
     def run_logctl(self, line: str) -> Result:
         first = next(node.broker for node in self.nodes if node.broker.alive())
         environment = clean_environment({"LOGCTL_BROKERS": self.bootstrap, "LOGCTL_RPC": f"{HOST}:{first.rpc}"})
+        if self.setup.pki:
+            environment["LOGCTL_TLS"] = str(self.setup.pki.operator)
         return Logctl(self.setup.logd.with_name("logctl"), timeout=self.setup.deadline + DEADLINE, environment=environment).run(*line.split())
 
     def logctl(self, line: str) -> None:

@@ -11,6 +11,7 @@ from drill.copies import partitions
 from drill.deployment import RACKS, Deployment, Setup
 from drill.figures import Baseline, StepResult, describe_baseline, describe_step, p99, table
 from drill.records import PARTITIONS, RECORD_BYTES
+from drill.security import APPLICATION
 from drill.steps import STEPS
 from harness.broker import Cluster
 from harness.report import DEADLINE, until
@@ -50,6 +51,8 @@ class Drill:
             steps = []
             for name in names:
                 steps.append(self.run_step(name))
+                if names.count(name) > 1:
+                    steps[-1].name = f"{name} {len(steps)}"
                 print(describe_step(steps[-1], baseline))
             self.set_rate(0)
             time.sleep(1)  # each pacer may have scheduled another record
@@ -70,6 +73,8 @@ class Drill:
         self.cluster.create()
         for topic in TOPICS:
             self.cluster.logctl(f"topic create {topic} -p {PARTITIONS} -r {REPLICAS}")
+            if self.setup.pki:
+                self.cluster.logctl(f"acl allow User:CN={APPLICATION} --produce {topic} --consume {topic} --group {topic}")
         # The baseline's traffic adds the rest.
         preload = max(PARTITIONS, self.retained - int(self.rate * (WARM_UP_SECONDS + BASELINE_SECONDS)))
         for topic in TOPICS:

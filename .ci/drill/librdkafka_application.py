@@ -1,4 +1,4 @@
-"""An idempotent producer and a group's consumer: librdkafka_application.py BOOTSTRAP TOPIC. applications.py has the protocol."""
+"""An idempotent producer and a group's consumer: librdkafka_application.py BOOTSTRAP TOPIC [TLS_DIRECTORY]. applications.py has the protocol."""
 
 import functools
 import os
@@ -9,14 +9,15 @@ from typing import Any
 
 from confluent_kafka import Consumer, Producer
 from drill.records import PARTITIONS, number_of, value_of
+from drill.security import librdkafka_settings
 
 
 def emit(line: str) -> None:
     os.write(1, f"{line}\n".encode())
 
 
-def consume(bootstrap: str, topic: str) -> None:
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": topic, "auto.offset.reset": "earliest"})
+def consume(connection: dict[str, str], topic: str) -> None:
+    consumer = Consumer({**connection, "group.id": topic, "auto.offset.reset": "earliest"})
     consumer.subscribe([topic])
     while True:
         record = consumer.poll()
@@ -35,9 +36,10 @@ def poll(producer: Any) -> None:
         producer.poll(1)
 
 
-def main(bootstrap: str, topic: str) -> None:
-    producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
-    threading.Thread(target=consume, args=(bootstrap, topic), daemon=True).start()
+def main(bootstrap: str, topic: str, certificates: str = "") -> None:
+    connection = {"bootstrap.servers": bootstrap, **(librdkafka_settings(certificates) if certificates else {})}
+    producer = Producer({**connection, "enable.idempotence": True})
+    threading.Thread(target=consume, args=(connection, topic), daemon=True).start()
     threading.Thread(target=poll, args=(producer,), daemon=True).start()
     for number in map(int, sys.stdin):
         producer.produce(topic, value_of(number), partition=number % PARTITIONS, on_delivery=functools.partial(on_delivery, number))
