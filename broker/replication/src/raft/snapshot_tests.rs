@@ -221,6 +221,17 @@ async fn a_snapshot_beyond_the_saved_state_saves_it_again() {
     assert_eq!((built.meta.last_log_id, saved()), (Some(log_id(1, 10)), 10));
 }
 
+#[tokio::test]
+async fn the_members_as_of_a_snapshot_are_saved_before_their_entry_is_purged() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_disk, log, mut machine) = open(dir.path(), Some(3));
+    fill(&log, &mut machine).await;
+    machine.keep_state().unwrap();
+    machine.build_snapshot().await.unwrap();
+    let saved = super::codec::decode_image(log.recovered_state().unwrap().state).unwrap();
+    assert_eq!(*saved.below.membership(), members(&[1]));
+}
+
 /// Otherwise a follower would show a compacted log only up to an older high watermark: less than it
 /// had.
 #[tokio::test]

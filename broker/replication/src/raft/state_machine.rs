@@ -83,6 +83,8 @@ struct Inner<A: ?Sized> {
     purged_at_open: Option<EntryId>,
     /// The applied index of the last state that [`Machine::keep_state`] queued.
     saved_index: Option<u64>,
+    /// The ID of `below` in that state.
+    saved_below: Option<LogId>,
     owner: A,
 }
 
@@ -122,6 +124,7 @@ impl Machine {
         let inner = Arc::new(Mutex::new(Inner {
             applied,
             membership,
+            saved_below: *below.log_id(),
             below,
             current: None,
             installing: false,
@@ -186,10 +189,12 @@ impl Machine {
 
     /// Saves the state as of now for the next start, before any later change of the log.
     pub fn keep_state(&self) -> Result<(), WriteError> {
+        let below = *self.inner.lock().below.log_id();
         if let Some(captured) = Source(self.inner.clone()).capture() {
             let index = captured.applied.index;
             self.log.save_state(captured, Box::new(|_| {}))?;
-            self.inner.lock().saved_index = Some(index);
+            let mut inner = self.inner.lock();
+            (inner.saved_index, inner.saved_below) = (Some(index), below);
         }
         Ok(())
     }
@@ -451,8 +456,14 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
         let snapshot = self.snapshot();
         // openraft purges up to the snapshot, whose point may have moved since `Group::compact` saved the state.
         let purged = self.log.bounds().purged.map(|id| id.index);
-        let covered = self.inner.lock().saved_index.max(purged);
-        if snapshot.meta.last_log_id.map(|id| id.index()) > covered {
+        let (covered, saved_below) = {
+            let inner = self.inner.lock();
+            (inner.saved_index.max(purged), inner.saved_below)
+        };
+        // After the purge and a restart, only the saved state has the members as of the snapshot.
+        if snapshot.meta.last_log_id.map(|id| id.index()) > covered
+            || *snapshot.meta.last_membership.log_id() != saved_below
+        {
             self.keep_state().map_err(io::Error::other)?;
         }
         Ok(snapshot)
