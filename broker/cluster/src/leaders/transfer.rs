@@ -5,14 +5,14 @@
 //! loss, and after a network partition the two directions reconnect independently. So the leader
 //! checks the target first, and keeps serving meanwhile. The check includes the target's warm standby.
 
-use super::election::ElectionHost;
+use super::election::{ElectionHost, group_id};
 use super::manager::LeadershipManager;
 use super::policy::transfer::TransferReason;
 use super::table::Claim;
 use crate::metadata::level::FeatureLevel;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join, join_all};
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
@@ -171,22 +171,39 @@ impl LeadershipManager {
                  the leader is unchanged, try again in a few seconds"
             )));
         }
+        let refused = |why: String| {
+            ProposeError::ChangeRefused(format!(
+                "replica {target} {why}; the leader is unchanged, try again when the replica is in sync"
+            ))
+        };
+        let connection = self.detector.connection(target);
         let ready = async {
             // Not `serving`: a leader that was just elected can transfer before it serves.
             while partition.leadership().leader == Some(self.metadata.node_id()) {
+                // The match index is from before a restart, and a broker answers its peers before it serves clients.
+                if connection.is_some() && self.detector.connection(target) != connection {
+                    return Err(refused("has disconnected".to_owned()));
+                }
                 let caught_up =
                     partition.raft().members().matched.get(&target) >= Some(&last_index);
-                if caught_up && self.is_connected_both_ways(target).await {
+                if caught_up
+                    && join(
+                        self.is_connected_both_ways(target),
+                        self.has_voting_replica(partition, target),
+                    )
+                    .await
+                        == (true, true)
+                {
                     break;
                 }
                 sleep(POLL_INTERVAL).await;
             }
+            Ok(())
         };
-        timeout(READY_TIMEOUT, ready).await.map_err(|_| {
-            ProposeError::ChangeRefused(format!(
-                "replica {target} is unreachable or has not caught up within {READY_TIMEOUT:?}; \
-                 the leader is unchanged, try again when the replica is in sync"
-            ))
+        timeout(READY_TIMEOUT, ready).await.unwrap_or_else(|_| {
+            Err(refused(format!(
+                "is unreachable or has not caught up within {READY_TIMEOUT:?}"
+            )))
         })?;
         partition
             .transfer_leadership(&[], |disk| disk == target)
@@ -316,6 +333,20 @@ impl LeadershipManager {
         rpc::StandbyResponse {
             loading: state == Some(StandbyState::Loading),
         }
+    }
+
+    /// A broker that is starting has not opened its replicas yet, and would ignore the transfer.
+    async fn has_voting_replica(&self, partition: &Partition, peer: DiskId) -> bool {
+        if self.metadata.view().features < FeatureLevel::TWO_REPLICAS {
+            return true;
+        }
+        let groups = vec![group_id(
+            (partition.topic_id(), partition.index()),
+            partition.generation(),
+        )];
+        let request = Body::ReplicaStatusRequest(rpc::ReplicaStatusRequest { groups });
+        let response = self.peers.request(peer, request, READY_TIMEOUT).await;
+        matches!(response, Ok(Body::ReplicaStatusResponse(response)) if response.statuses.iter().any(|status| status.votes))
     }
 
     /// Our connection carries the transfer request, and the peer's connection its vote request.

@@ -16,7 +16,7 @@ const DRAIN_MS_MAX: u64 = 8_000;
 
 type Script = fn(&mut ScriptedCluster, &mut Rng, [usize; 3]);
 
-const SCRIPTS: [(&str, Script); 6] = [
+const SCRIPTS: [(&str, Script); 7] = [
     ("crashes of idle followers", crash_idle_follower),
     ("links closed in one direction", close_one_direction),
     ("graceful stops", stop_leader),
@@ -26,11 +26,12 @@ const SCRIPTS: [(&str, Script); 6] = [
     ),
     ("moves to lagging replicas", move_to_lagging_replica),
     ("copies beside a slow link", copy_beside_slow_link),
+    ("restarts of a transfer's target", restart_transfer_target),
 ];
 
 #[test]
 fn healthy_partitions_make_progress() {
-    run_until_covered(18, &|seed| {
+    run_until_covered(21, &|seed| {
         let mut cluster = ScriptedCluster::with_seed(seed, 3, true);
         let mut rng = cluster.world.rng.fork();
         let (first, step) = (rng.index(3), 1 + rng.index(2));
@@ -136,6 +137,44 @@ fn stop_leader(cluster: &mut ScriptedCluster, rng: &mut Rng, brokers @ [leader, 
         moved_once,
         &format!("the terms went from {before:?} to {after:?}"),
     );
+    cluster.check_write_gaps(1_000);
+}
+
+/// The leader waits for a target that is stopping. The restarted target responds before it has opened its replicas.
+fn restart_transfer_target(
+    cluster: &mut ScriptedCluster,
+    rng: &mut Rng,
+    brokers @ [leader, _, target]: [usize; 3],
+) {
+    let orders = cluster.create("orders", 1, &brokers);
+    cluster.advance(500);
+    cluster.produce(&orders, 100, 200);
+    cluster.advance(rng.range(1_000..3_000));
+    let process = cluster.broker(target).process.as_ref().expect("a process");
+    process
+        .state
+        .drain_ms
+        .store(DRAIN_MS_MAX, Ordering::Relaxed);
+    let node = cluster
+        .broker(target)
+        .member()
+        .expect("a member")
+        .cluster
+        .node_id();
+    cluster.world.inject(Fault::Stop { broker: target });
+    cluster.advance(100);
+    let topic = cluster
+        .broker(leader)
+        .partition(orders.start)
+        .expect("a replica")
+        .topic_id();
+    let _transfer = cluster.broker(leader).spawn(move |member| async move {
+        member.cluster.leadership.transfer(&topic, 0, node).await
+    });
+    cluster.advance(rng.range(50..300));
+    cluster.world.kill(target);
+    cluster.restart(target);
+    cluster.advance(5_000);
     cluster.check_write_gaps(1_000);
 }
 
