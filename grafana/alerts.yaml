@@ -24,6 +24,15 @@ groups:
           description: "The broker is starting, recovering its logs or shutting down. /readyz shows the phase and its progress."
           runbook: "docs/alerts.md#logdnodenotready"
 
+      - alert: LogdBrokerNotScraped
+        expr: max by (job) (logd_cluster_live_brokers{job="logd"}) - count by (job) (up{job="logd"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} live brokers are not among Prometheus's targets"
+          description: "Dashboards and alerts miss them. Add them to the job logd; `logctl node list -o wide` shows all brokers."
+          runbook: "docs/alerts.md#logdbrokernotscraped"
+
       - alert: LogdNoController
         expr: max by (job) (logd_controller_available{job="logd"}) == 0
         for: 1m
@@ -34,11 +43,13 @@ groups:
           runbook: "docs/alerts.md#logdnocontroller"
 
       # The second term covers partitions that no broker reports, such as those of a broker that is stuck in start-up.
+      # It needs the metrics of every live broker.
       - alert: LogdLeaderlessPartition
         expr: >-
           logd_partitions_leaderless{job="logd"} > 0
           or on (job)
           max by (job) (logd_cluster_partitions{job="logd"}) - sum by (job) (logd_partitions_leading{job="logd"}) > 0
+          unless max by (job) (logd_cluster_live_brokers{job="logd"}) > count by (job) (logd_ready{job="logd"})
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -207,6 +218,15 @@ groups:
           summary: "The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: "After that, new connections from clients and other brokers fail. Replace the certificate files; the broker reloads them without a restart."
           runbook: "docs/alerts.md#logdcertificateexpires"
+
+      - alert: LogdRevocationListStale
+        expr: logd_tls_revocation_list_problem{job="logd"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A revocation list of {{ $labels.instance }} is {{ $labels.problem }}"
+          description: "The earlier revocations stay in force, but newer ones may be missing. `logctl security certificates` names the cause."
+          runbook: "docs/alerts.md#logdrevocationliststale"
 
       - alert: LogdTransactionOpen
         expr: logd_transaction_open_seconds{job="logd"} > 600

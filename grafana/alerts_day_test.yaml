@@ -45,6 +45,31 @@ tests:
       # A day later nobody has cared.
       - { alertname: LogdGroupFallsBehind, eval_time: 28h }
 
+  - name: a new broker leads partitions, and is not scraped
+    interval: 1m
+    input_series:
+      - { series: 'up{job="logd",instance="a"}', values: "1x20" }
+      - { series: 'logd_ready{job="logd",instance="a"}', values: "1x20" }
+      - { series: 'logd_cluster_live_brokers{job="logd",instance="a"}', values: "2x20" }
+      - { series: 'logd_cluster_partitions{job="logd",instance="a"}', values: "9x20" }
+      - { series: 'logd_partitions_leading{job="logd",instance="a"}', values: "5x20" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS)
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="LogdBrokerNotScraped"}', value: 1 }
+
+  - name: a revocation list expires, and another is unusable for a moment
+    interval: 5m
+    input_series:
+      - { series: 'logd_tls_revocation_list_problem{job="logd",instance="a",problem="expired"}', values: "1x3" }
+      - { series: 'logd_tls_revocation_list_problem{job="logd",instance="a",problem="unusable"}', values: "0 0 1 0" }
+    promql_expr_test:
+      - expr: count by (problem) (ALERTS{alertname="LogdRevocationListStale",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{problem="expired"}', value: 1 }
+
   - name: certificates that expire within a month, or have expired
     interval: 5m
     input_series:

@@ -91,6 +91,11 @@ pub(super) fn sample(
         let mut now = metrics::Partitions {
             topics: view.topics.len(),
             in_cluster: view.partitions(),
+            live_brokers: view
+                .brokers
+                .keys()
+                .filter(|node| cluster.liveness.is_alive(**node))
+                .count(),
             leaderless: without_live_replica(cluster, &view, registry),
             ..metrics::Partitions::default()
         };

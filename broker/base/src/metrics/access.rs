@@ -2,10 +2,12 @@
 
 use super::table::{
     ACCESS_DENIED, AUDIT_LINES_LOST, LOGINS, TLS_CERTIFICATE_SECONDS, TLS_HANDSHAKES_FAILED,
-    TLS_RELOADS,
+    TLS_RELOADS, TLS_REVOCATION_PROBLEM,
 };
 use super::{CORE, counter, gauge};
 use metrics_exporter_prometheus::PrometheusRecorder;
+
+const REVOCATION_PROBLEMS: [&str; 2] = ["expired", "unusable"];
 
 /// Exports these counters at zero, because `increase()` misses the event that creates a series.
 pub(super) fn register(recorder: &PrometheusRecorder) {
@@ -13,6 +15,9 @@ pub(super) fn register(recorder: &PrometheusRecorder) {
     counter(recorder, &TLS_HANDSHAKES_FAILED, &[]).increment(0);
     for outcome in ["taken", "refused"] {
         counter(recorder, &TLS_RELOADS, &[outcome]).increment(0);
+    }
+    for problem in REVOCATION_PROBLEMS {
+        gauge(recorder, &TLS_REVOCATION_PROBLEM, &[problem]).set(0.0);
     }
 }
 
@@ -52,4 +57,11 @@ pub fn tls_reloaded(good: bool) {
 /// How long this broker's certificate is still good.
 pub fn tls_certificate_left(seconds: f64) {
     gauge(&CORE.recorder, &TLS_CERTIFICATE_SECONDS, &[]).set(seconds);
+}
+
+/// Whether a list in `tls.crl_file` has expired, and whether the file cannot be reloaded.
+pub fn set_tls_revocation_problems(expired: bool, unusable: bool) {
+    for (problem, is_present) in REVOCATION_PROBLEMS.into_iter().zip([expired, unusable]) {
+        gauge(&CORE.recorder, &TLS_REVOCATION_PROBLEM, &[problem]).set(f64::from(is_present));
+    }
 }

@@ -24,8 +24,8 @@ mod workers;
 mod zookeeper;
 
 pub use access::{
-    audit_lines_lost, denied, logged_in, login_unavailable, tls_certificate_left,
-    tls_handshake_failed, tls_reloaded,
+    audit_lines_lost, denied, logged_in, login_unavailable, set_tls_revocation_problems,
+    tls_certificate_left, tls_handshake_failed, tls_reloaded,
 };
 pub use balancer::{BalancerState, set_balancer_state};
 pub use mirror::{MirrorSample, record_mirror_obstacles, record_mirror_sample};
@@ -497,6 +497,7 @@ pub fn group_rebalanced() {
 pub struct Partitions {
     pub topics: usize,
     pub in_cluster: usize,
+    pub live_brokers: usize,
     pub held: usize,
     pub leading: usize,
     pub leaderless: usize,
@@ -512,6 +513,7 @@ pub struct Partitions {
 pub fn set_partitions(now: Partitions) {
     set(&TOPICS, &[], now.topics as f64);
     set(&CLUSTER_PARTITIONS, &[], now.in_cluster as f64);
+    set(&CLUSTER_LIVE_BROKERS, &[], now.live_brokers as f64);
     set(&PARTITIONS, &[], now.held as f64);
     set(&PARTITIONS_LEADING, &[], now.leading as f64);
     set(&PARTITIONS_LEADERLESS, &[], now.leaderless as f64);

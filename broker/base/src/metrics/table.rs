@@ -84,6 +84,8 @@ declare_metrics! {
     TLS_RELOADS: Counter = "logd_tls_reloads_total", labels ["outcome"];
     /// time until the first of this broker's certificates or of their CAs expires; absent without a certificate
     TLS_CERTIFICATE_SECONDS: Gauge = "logd_tls_certificate_remaining_seconds";
+    /// 1 while a list in tls.crl_file has expired (expired), or the file cannot be reloaded (unusable)
+    TLS_REVOCATION_PROBLEM: Gauge = "logd_tls_revocation_list_problem", labels ["problem"];
     /// memory used by large requests that are being received or processed
     REQUEST_BYTES_HELD: Gauge = "logd_kafka_request_bytes_held";
     /// memory limit for large requests; further requests wait
@@ -104,6 +106,8 @@ declare_metrics! {
     TOPICS: Gauge = "logd_topics";
     /// partitions in the cluster, including those of internal topics
     CLUSTER_PARTITIONS: Gauge = "logd_cluster_partitions";
+    /// registered brokers that this one knows to be alive, including itself
+    CLUSTER_LIVE_BROKERS: Gauge = "logd_cluster_live_brokers";
     /// partition replicas on this broker
     PARTITIONS: Gauge = "logd_partitions";
     /// partitions that this broker leads and serves, with a majority of their replicas reachable
