@@ -4,13 +4,17 @@ use super::resources::ResourcesError;
 use crate::cluster;
 use logd_service::ServiceError;
 use std::io;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
     Service(#[from] ServiceError),
-    #[error("the data directory {path} cannot be used: {source}")]
+    #[error(
+        "the data directory {path} cannot be used: {source}{}",
+        ownership_hint(path, source)
+    )]
     Disk {
         path: PathBuf,
         source: Box<logd_storage::OpenError>,
@@ -31,6 +35,24 @@ pub enum StartError {
     Coordinator(#[from] crate::coordinators::RegistrationError),
     #[error("a start-up task failed: {0}")]
     Task(#[from] tokio::task::JoinError),
+}
+
+/// A broker that was once started with `sudo` leaves files that its service user cannot open.
+fn ownership_hint(data_dir: &Path, error: &logd_storage::OpenError) -> String {
+    let logd_storage::OpenError::Io { source, .. } = error else {
+        return String::new();
+    };
+    let user = rustix::process::geteuid().as_raw();
+    let foreign = [data_dir.join("LOCK"), data_dir.to_owned()]
+        .into_iter()
+        .find_map(|path| {
+            let owner = std::fs::metadata(&path).ok()?.uid();
+            (owner != user && source.kind() == io::ErrorKind::PermissionDenied)
+                .then_some((path, owner))
+        });
+    foreign.map_or_else(String::new, |(path, owner)| {
+        format!("; {} belongs to user ID {owner}, and logd runs as {user}: run `sudo chown -R {user} {}`", path.display(), data_dir.display())
+    })
 }
 
 impl StartError {

@@ -47,13 +47,13 @@ impl From<String> for ConnectError {
 
 impl From<AdminError> for ConnectError {
     fn from(error: AdminError) -> ConnectError {
-        let kind = match error.kafka_code() {
-            Some(ErrorCode::ClusterAuthorizationFailed) => ConnectErrorKind::NotAuthorized,
-            _ => ConnectErrorKind::Unreachable,
-        };
-        ConnectError {
-            kind,
-            message: error.to_string(),
+        match error.kafka_code() {
+            // The broker's own text names DescribeConfigs, of which this one config is exempt.
+            Some(ErrorCode::ClusterAuthorizationFailed) => ConnectError {
+                kind: ConnectErrorKind::NotAuthorized,
+                message: "this user lacks the Describe permission on the cluster".to_owned(),
+            },
+            _ => error.to_string().into(),
         }
     }
 }
@@ -71,8 +71,8 @@ pub fn combine(mut errors: Vec<ConnectError>, network_hint: &str) -> Failure {
              `logctl ca issue DIR --user NAME`, pass it with `--tls DIR/NAME`, and authorize the principal User:CN=NAME"
         }
         Some(ConnectErrorKind::NotAuthorized) => {
-            "run `logctl acl allow PRINCIPAL --operation describe --on-cluster` as a super user (changes also need \
-             alter; older brokers also need describe-configs). With TLS, use the principal of your client certificate"
+            "as a super user, run `logctl acl allow User:CN=NAME --operation describe --on-cluster`, with the principal that \
+             `logctl security denied` shows. Changes also need alter, and older brokers describe-configs"
         }
         Some(ConnectErrorKind::Unreachable) | None => {
             let message = format!("cannot reach the admin API of any broker: {details}");

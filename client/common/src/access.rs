@@ -107,6 +107,14 @@ impl Options {
 }
 
 impl Access {
+    /// Adds a reminder to the note about an empty list, if ACLs may be the reason.
+    pub fn or_hidden(&self, note: &str) -> String {
+        match self.tls.is_some() || self.login.is_some() {
+            true => format!("{note}\nthe list omits what this user may not describe"),
+            false => note.to_owned(),
+        }
+    }
+
     /// A client of the cluster at these addresses.
     pub fn client<A: Into<String>>(&self, brokers: impl IntoIterator<Item = A>) -> ClientBuilder {
         let mut client = Client::builder(brokers).client_id("logctl");

@@ -169,6 +169,12 @@ fn hint_of(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::ThrottlingQuotaExceeded => {
             "increase --timeout to wait for the quota; `logctl quota list` shows it"
         }
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::TransactionalIdAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed => {
+            "an ACL is missing: an operator's `logctl security denied` names the principal, the resource and the command that grants it"
+        }
         ErrorCode::KafkaStorageError => {
             "the disk is full or failing, or the partition's files are corrupt: run `logctl cluster health` for details, and `logctl backup verify` for a tiered topic"
         }

@@ -323,10 +323,34 @@ fn classify(operation: &str, path: &str, error: &object_store::Error) -> RemoteE
         PermissionDenied { .. } | Unauthenticated { .. } => {
             "the bucket denies access; check the credentials and their permissions"
         }
+        _ if is_untrusted(error) => {
+            "the bucket's certificate is not from a trusted CA; for a private CA, set remote.ca_file"
+        }
         _ => "a request to the bucket failed",
     };
     let cause = std::error::Error::source(error).unwrap_or(error);
     RemoteError::Failed(format!("{summary} ({})", describe(cause)))
+}
+
+fn is_untrusted(error: &object_store::Error) -> bool {
+    use rustls::{CertificateError, Error};
+    // An `io::Error` hides the error that it wraps from `source`.
+    let mut causes = std::iter::successors(
+        Some(error as &(dyn std::error::Error + 'static)),
+        |cause| match cause
+            .downcast_ref::<std::io::Error>()
+            .and_then(std::io::Error::get_ref)
+        {
+            Some(wrapped) => Some(wrapped),
+            None => cause.source(),
+        },
+    );
+    causes.any(|cause| {
+        matches!(
+            cause.downcast_ref(),
+            Some(Error::InvalidCertificate(CertificateError::UnknownIssuer))
+        )
+    })
 }
 
 /// An error and its root cause, in one line.

@@ -106,7 +106,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     if lists_all {
         groups.extend(admin.list_groups().await?.into_iter().map(|group| group.id));
         if groups.is_empty() {
-            context.out.note("no groups");
+            context.out.note(&context.access.or_hidden("no groups"));
         }
     }
     for id in &groups {

@@ -104,7 +104,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     context.out.show(&list)?;
     match (list.0.is_empty(), options.state.is_empty()) {
         (true, _) if options.group_type.is_some() => context.out.note("no matching groups"),
-        (true, true) => context.out.note("no groups"),
+        (true, true) => context.out.note(&context.access.or_hidden("no groups")),
         (true, false) => context.out.note("no groups in this state"),
         (false, _) => {}
     }

@@ -40,7 +40,15 @@ struct Group {
 
 impl Group {
     fn new(group: GroupSurvey, ends: &EndOffsets) -> Group {
-        let committed = group.offsets.ok().filter(|offsets| !offsets.is_empty());
+        // The broker omits the offsets of a topic that this user may not describe, but the members' assignments name it.
+        let members = group.details.iter().flat_map(|details| &details.members);
+        let has_hidden_topic = members
+            .flat_map(|member| &member.assigned)
+            .any(|assigned| !ends.contains_key(assigned));
+        let committed = group
+            .offsets
+            .ok()
+            .filter(|offsets| !offsets.is_empty() && !has_hidden_topic);
         let lag = committed.and_then(|offsets| {
             // A deleted topic has no entry, and no lag.
             let lags = offsets.into_iter().filter_map(|at| {

@@ -150,10 +150,12 @@ pub(super) async fn list(context: &Context, options: ListOptions) -> Result<Exit
         sizes.note_silent(context.out);
     }
     if list.0.is_empty() {
-        context.out.note(match options.patterns.is_empty() {
-            true => "no topics; `logctl topic create NAME` makes one",
-            false => "no matching topics",
-        });
+        context.out.note(
+            &context.access.or_hidden(match options.patterns.is_empty() {
+                true => "no topics; `logctl topic create NAME` makes one",
+                false => "no matching topics",
+            }),
+        );
     }
     Ok(Exit::Done)
 }
