@@ -9,6 +9,7 @@ import re
 import socket
 import subprocess
 import tempfile
+from collections.abc import Callable
 
 from harness import broker as brokers
 from harness.ports import HOST, free_port
@@ -309,7 +310,27 @@ def listener_with_a_public_certificate(case):
     case.sh(case.logctl("ann.p12", "security", "check", "--listener-ca", "public.crt"))
 
 
+def openssl_revocation_list(key: str, numbered: bool, form: str) -> Callable[[Case], None]:
+    """Without a `crlnumber`, OpenSSL writes a list of version 1."""
+    def test(case: Case) -> None:
+        case.authority(key)
+        for name in ("broker", "ann", "eve"):
+            case.issue(name)
+        number = "crlnumber = number" if numbered else ""
+        (case.home / "ca.cnf").write_text(f"[ca]\ndefault_ca = own\n[own]\ndatabase = index\ndefault_md = sha256\ndefault_crl_days = 30\n{number}\n")
+        ca = "openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key"
+        case.sh(f"touch index && echo 01 >number && {ca} -revoke eve.crt && {ca} -gencrl | openssl crl -outform {form} -out ca.crl")
+        case.sh(f"{ca} -gencrl -md sha1 -out sha1.crl")
+        case.refuses("SHA-1", cert_file="broker.p12", ca_file="ca.crt", crl_file="sha1.crl")
+        case.start("broker.p12", ca_file="ca.crt", crl_file="ca.crl")
+        case.all_clients("ann.p12")
+        assert "is revoked" in case.run(case.logctl("eve.p12")).stdout
+    return test
+
+
 TESTS = {
+    "a revocation list of version 1": openssl_revocation_list("rsa:2048", False, "PEM"),
+    "a revocation list in DER": openssl_revocation_list(P256, True, "DER"),
     "P-384": algorithms("ec -pkeyopt ec_paramgen_curve:P-384", "-sha512"),
     "P-521": algorithms("ec -pkeyopt ec_paramgen_curve:P-521", "-sha512"),
     **{f"RSA-PSS with SHA-{bits}": algorithms("rsa:2048", f"-sha{bits} {PSS}") for bits in (256, 384, 512)},

@@ -7,14 +7,13 @@ use logd_base::access::Principal;
 use logd_base::config::start::{ClientCertificates, TlsMode};
 use logd_base::login::Admission;
 use logd_base::metrics;
-use logd_base::tls::{Ahead, Certificates, Stream, speaks_tls, subject};
+use logd_base::tls::{Certificates, Stream, speaks_tls, subject};
 use std::error::Error as _;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio_rustls::TlsAcceptor;
 
 /// A handshake that has begun must be over after this.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
@@ -81,9 +80,8 @@ impl Handshaker {
             (_, TlsMode::Optional) => return Ok(plain(socket)),
             _ => return Err(HandshakeError::Plain),
         }
-        let acceptor = TlsAcceptor::from(certificates.now().server(terms.client_certificates));
-        let accepted =
-            tokio::time::timeout(HANDSHAKE_DEADLINE, acceptor.accept(Ahead::new(socket))).await;
+        let acceptor = certificates.acceptor(terms.client_certificates);
+        let accepted = tokio::time::timeout(HANDSHAKE_DEADLINE, acceptor.accept(socket)).await;
         let failed = |why| {
             metrics::tls_handshake_failed();
             why
@@ -91,7 +89,7 @@ impl Handshaker {
         let stream = accepted.map_err(|_| failed(HandshakeError::Timeout))?;
         let stream =
             stream.map_err(|error| failed(HandshakeError::Handshake(explained(&error))))?;
-        let stream = Stream::encrypted_frames(stream);
+        let stream = stream.for_frames();
         let certified = match terms.client_certificates {
             ClientCertificates::None => None,
             _ => self.owner(stream.certificate())?,

@@ -34,16 +34,16 @@ impl Site for AdminSite {
 
     fn tls(&self, peer: IpAddr, local: IpAddr) -> TlsPolicy {
         let site = self.mount_point.site();
-        let config = self.certificates.as_ref().map(|certificates| {
+        let acceptor = self.certificates.as_ref().map(|certificates| {
             match site.is_some_and(|site| site.wants_certificates()) {
-                true => certificates.now().server(ClientCertificates::Requested),
-                false => certificates.now().server_of_web(),
+                true => certificates.acceptor(ClientCertificates::Requested),
+                false => certificates.acceptor(ClientCertificates::None),
             }
         });
-        match config {
+        match acceptor {
             None => TlsPolicy::Off,
-            Some(config) if is_here(peer, local) => TlsPolicy::Optional(config),
-            Some(config) => TlsPolicy::Required(config),
+            Some(acceptor) if is_here(peer, local) => TlsPolicy::Optional(acceptor),
+            Some(acceptor) => TlsPolicy::Required(acceptor),
         }
     }
 

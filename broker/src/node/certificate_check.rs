@@ -6,8 +6,10 @@ use crate::cluster::DataDir;
 use crate::cluster::MembershipFile;
 use crate::config::start::{Config, ListenerConfig, TlsFiles, TlsMode};
 use crate::tls::{CertificateDefect, Material, TlsError, peer_defects};
+use logd_crypto::{RevocationLists, read_file};
 use rustls::pki_types::UnixTime;
 use std::mem::discriminant;
+use std::sync::Arc;
 use tracing::warn;
 
 #[derive(Debug, Clone)]
@@ -24,14 +26,34 @@ pub(super) struct CertificateCheck {
 pub fn check_certificates(config: &Config) -> Result<Vec<String>, TlsError> {
     let own = config.kafka.listeners.iter().filter_map(|l| l.tls.as_ref());
     let mut warnings = Vec::new();
+    let mut revocations = None;
+    if let Some(path) = &config.crl_file {
+        match read_file(path) {
+            Ok(contents) => {
+                let lists =
+                    RevocationLists::parse(&contents).map_err(|why| TlsError::new(path, why))?;
+                revocations = Some((path, Arc::new(lists)));
+            }
+            Err(why) => warnings.push(format!(
+                "the revocation lists were not checked: {}",
+                TlsError::new(path, why)
+            )),
+        }
+    }
     for files in config.tls.iter().chain(own) {
-        let material = match Material::read(files) {
+        let mut material = match Material::read(files) {
             Err(error) if std::fs::File::open(&error.path).is_err() => {
                 warnings.push(format!("the certificate was not checked: {error}"));
                 continue;
             }
             other => other?,
         };
+        if let Some((path, lists)) = &revocations {
+            lists
+                .check_signatures(material.trusted())
+                .map_err(|why| TlsError::new(path, why))?;
+            material = material.with_revocations(files, lists.clone())?;
+        }
         let host = config.rpc.advertise.as_ref().map(|(host, _)| host.as_str());
         let check = CertificateCheck::new(config, host);
         if files.listener.is_none() {

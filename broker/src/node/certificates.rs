@@ -3,10 +3,10 @@
 //! Invariant: the rpc port gets only those of `[tls]`, so a listener's own CA never makes a broker or an operator.
 
 use crate::config::start::{Config, ListenerConfig};
-use crate::tls::{Certificates, Keeper, TlsError};
+use crate::tls::{CertificateReloader, Certificates, TlsError};
 use std::collections::BTreeMap;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct PortCertificates {
     /// Those of `[tls]`.
     pub broker: Option<Certificates>,
@@ -15,17 +15,24 @@ pub(super) struct PortCertificates {
 }
 
 impl PortCertificates {
-    /// Loads all files, which `keeper` then reloads.
-    pub fn open(config: &Config, keeper: &mut Keeper) -> Result<Self, TlsError> {
-        let broker = config.tls.as_ref().map(|files| keeper.open(files));
+    /// Loads all files, which `reloader` then reloads.
+    pub fn open(config: &Config, reloader: &mut CertificateReloader) -> Result<Self, TlsError> {
+        let broker = config.tls.as_ref().map(|files| reloader.open(files));
         let broker = broker.transpose()?;
         let mut own = BTreeMap::new();
         for listener in &config.kafka.listeners {
             if let Some(files) = &listener.tls {
-                own.insert(listener.name.clone(), keeper.open(files)?);
+                own.insert(listener.name.clone(), reloader.open(files)?);
             }
         }
+        if let Some(path) = &config.crl_file {
+            reloader.open_revocation_lists(path, &config.node.data_dir)?;
+        }
         Ok(Self { broker, own })
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Certificates> {
+        self.broker.iter().chain(self.own.values())
     }
 
     pub fn of(&self, listener: &ListenerConfig) -> Option<&Certificates> {

@@ -10,7 +10,7 @@ use crate::config::start::{Config, TlsMode};
 use crate::operator::OperatorService;
 use crate::peers::{Connector, RpcListener, Security};
 use crate::tasks::TaskSupervisor;
-use crate::tls::{Certificates, Keeper};
+use crate::tls::{CertificateReloader, Certificates};
 use logd_kafka::server::KafkaListener;
 use logd_network::http::MountPoint;
 use logd_proto::rpc::internal::admin::admin_server::AdminServer;
@@ -26,8 +26,9 @@ pub(super) struct Ports {
     pub admin: MountPoint,
     pub operator: OperatorService,
     pub kafka: Vec<KafkaListener>,
-    /// Those of `[tls]`.
-    pub certificates: Option<Certificates>,
+    pub certificates: PortCertificates,
+    /// Lets the reloader keep a copy of the revocation lists in the data directory.
+    pub has_data_dir: watch::Sender<bool>,
     pub rpc_mode: watch::Sender<TlsMode>,
     /// Closes the admin and rpc ports.
     pub stop: watch::Sender<bool>,
@@ -48,7 +49,7 @@ impl Ports {
         tasks: &mut TaskSupervisor,
     ) -> Result<(Self, RpcPort), StartError> {
         let (stop, rpc_mode) = (watch::channel(false).0, watch::channel(config.rpc.tls).0);
-        let mut reloader = Keeper::default();
+        let mut reloader = CertificateReloader::default();
         let certificates = PortCertificates::open(config, &mut reloader)?;
         let of_broker = certificates.broker.as_ref();
         let (admin_address, admin) = open_admin(config, of_broker, health, &stop, tasks).await?;
@@ -90,9 +91,10 @@ impl Ports {
             .await?;
 
         let (check, mode) = (certificate_check(config, &bound), rpc_mode.subscribe());
+        let has_data_dir = watch::Sender::new(false);
         tasks.spawn_critical(
             "certificate-reload",
-            reloader.follow(move |files, current, new| {
+            reloader.follow(has_data_dir.subscribe(), move |files, current, new| {
                 let mode = *mode.borrow();
                 check.on_reload(files, current, new, mode)
             }),
@@ -107,7 +109,8 @@ impl Ports {
             admin,
             operator,
             kafka,
-            certificates: certificates.broker,
+            certificates,
+            has_data_dir,
             rpc_mode,
             stop,
         };
@@ -118,7 +121,7 @@ impl Ports {
     pub async fn restore_rpc_tls(&self, config: &Config, disk: &Disk) -> Result<(), StartError> {
         let mode = initial_rpc_tls(config, disk).await?;
         self.rpc_mode.send_replace(mode);
-        if let Some(certificates) = &self.certificates {
+        if let Some(certificates) = &self.certificates.broker {
             let check = certificate_check(config, &self.bound);
             for warning in check.at_start(&certificates.now(), mode)? {
                 warn!("{warning}");

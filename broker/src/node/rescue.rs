@@ -8,7 +8,7 @@ use crate::cluster::DataDir;
 use crate::cluster::{Lineage, MembershipFile, Rescue, RescueError};
 use crate::config::start::{Config, TlsMode};
 use crate::peers::{Connector, Security};
-use crate::tls::Keeper;
+use crate::tls::CertificateReloader;
 use futures_util::future::LocalBoxFuture;
 use logd_storage::vfs::RealFs;
 use logd_storage::{CheckpointError, Disk, OpenError};
@@ -53,7 +53,11 @@ fn connector(config: &Config, mode: TlsMode) -> Result<Connector, RecoverError> 
     let Some(files) = &config.tls else {
         return Ok(Connector::default());
     };
-    let certificates = Keeper::default().open(files)?;
+    let mut reloader = CertificateReloader::default();
+    let certificates = reloader.open(files)?;
+    if let Some(path) = &config.crl_file {
+        reloader.open_revocation_lists(path, &config.node.data_dir)?;
+    }
     Ok(Connector::new(Some(Security {
         certificates,
         mode: watch::channel(mode).1,

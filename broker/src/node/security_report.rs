@@ -1,5 +1,6 @@
 //! What this broker knows of its ports and of who uses them, for operators.
 
+use super::certificates::PortCertificates;
 use super::{Bound, wiring};
 use crate::config::address::join_host_port;
 use crate::config::start::{Acls, TlsMode};
@@ -18,7 +19,12 @@ pub(super) fn security_reporter(
     services: &Arc<Services>,
     limits: &SharedLimits,
     bound: &Bound,
+    certificates: &PortCertificates,
 ) -> SecurityReporter {
+    let (certificates, peers) = (
+        certificates.clone(),
+        services.settings.snapshot().config.rpc.peers.clone(),
+    );
     let (services, limits, bound) = (Arc::downgrade(services), limits.clone(), bound.clone());
     SecurityReporter(Arc::new(move || match services.upgrade() {
         Some(services) => api::BrokerSecurity {
@@ -33,6 +39,9 @@ pub(super) fn security_reporter(
             visitors: clients(&limits),
             denials: denials(&services),
             identity: String::new(),
+            certificates: Some(api::BrokerCertificates {
+                sets: certificates.all().map(|set| set.report(&peers)).collect(),
+            }),
         },
         // The broker stops.
         None => api::BrokerSecurity::default(),

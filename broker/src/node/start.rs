@@ -38,6 +38,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let mut services = OptionalServices::new(&config)?;
     let (mut ports, rpc) = Ports::bind(&config, &mut services, &health, &mut tasks).await?;
     let (disk, failed) = open_disk(&config, &health, &syncs).await?;
+    ports.has_data_dir.send_replace(true);
     ports.restore_rpc_tls(&config, &disk).await?;
 
     // The cluster and the coordinators.
@@ -62,7 +63,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     }
     let limits = dynamic_config::limits(current);
     let sampling = gauges::sample(&api, &limits, &member.disk);
-    let reporter = security_reporter(&api, &limits, &ports.bound);
+    let reporter = security_reporter(&api, &limits, &ports.bound, &ports.certificates);
     ports.operator.set_security_reporter(reporter);
     ports.operator.set_share_groups(&coordinators.share);
     let updater = ConfigUpdater::new(
@@ -93,7 +94,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     services.start(StartContext {
         broker: &broker,
         bound: &ports.bound,
-        certificates: ports.certificates.as_ref(),
+        certificates: ports.certificates.broker.as_ref(),
         listeners: &listeners,
         server: &mut server,
         admin_port: &ports.admin,

@@ -24,10 +24,13 @@ impl OperatorService {
         let reporter = self.security_reporter.get();
         let reporter =
             reporter.ok_or_else(|| Status::unavailable("this broker is still starting"))?;
-        let own = || (reporter.0)();
+        // The report verifies the signatures of client certificates.
+        let reporter = reporter.clone();
+        let own = tokio::task::spawn_blocking(move || (reporter.0)()).await;
+        let own = own.map_err(|error| Status::internal(error.to_string()))?;
         if wanted.here {
             return Ok(api::DescribeSecurityResponse {
-                brokers: vec![own()],
+                brokers: vec![own],
                 silent: Vec::new(),
             });
         }
@@ -35,9 +38,8 @@ impl OperatorService {
         let query = ready.query().calling_dead_brokers();
         let responses =
             query.others(move |mut client| async move { client.describe_security(request).await });
-        let (view, own, mut all) = (
+        let (view, mut all) = (
             ready.cluster.view(),
-            own(),
             api::DescribeSecurityResponse::default(),
         );
         for (node, response) in responses.await {

@@ -74,6 +74,7 @@ mod secure_files;
 mod secure_listeners;
 mod secure_peer_certificates;
 mod secure_principals;
+mod secure_revocation;
 mod secure_traps;
 mod service;
 mod settings;

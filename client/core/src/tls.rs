@@ -375,10 +375,10 @@ fn of_alert(alert: AlertDescription) -> TlsError {
         }
         Alert::UnknownCA => "it does not trust the CA of this client's certificate".to_owned(),
         Alert::CertificateExpired => "this client's certificate has expired".to_owned(),
+        Alert::CertificateRevoked => "this client's certificate is revoked".to_owned(),
         Alert::BadCertificate
         | Alert::UnsupportedCertificate
         | Alert::CertificateUnknown
-        | Alert::CertificateRevoked
         | Alert::AccessDenied => {
             format!("it does not accept this client's certificate ({alert:?})")
         }

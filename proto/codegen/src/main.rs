@@ -11,10 +11,15 @@ type Error = Box<dyn std::error::Error>;
 const FIRST_INTERNAL_FIELD: i32 = 100;
 
 /// The types of such fields. They come last in their files, as the fields do in their messages: comments are found by position.
-const INTERNAL_TYPES: [&str; 5] = [
+const INTERNAL_TYPES: [&str; 10] = [
+    "BrokerCertificates",
+    "Certificate",
+    "CertificateSet",
+    "ClientCertificate",
     "ErrorKind",
     "FindingCause",
     "FindingKind",
+    "RevocationList",
     "StatusError",
     "UnreportedBroker",
 ];

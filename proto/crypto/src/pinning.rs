@@ -1,8 +1,9 @@
 //! Keeps pinned certificates from acting as CAs.
 //!
 //! webpki lets every trust anchor issue certificates. The holder of a self-signed certificate in a truststore could then
-//! issue one for any principal. This verifier only chooses which of two webpki verifiers decides.
+//! issue one for any principal. This verifier chooses which of two webpki verifiers decides, and then applies the revocation lists.
 
+use crate::revocation::RevocationLists;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -12,6 +13,9 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct PinningVerifier<V: ?Sized> {
     pub pinned: Vec<CertificateDer<'static>>,
+    /// The CAs and the pinned certificates.
+    pub trusted: Vec<CertificateDer<'static>>,
+    pub revocations: Arc<RevocationLists>,
     /// Trusts the CAs and the pinned certificates.
     pub all: Arc<V>,
     /// Trusts only the CAs; absent if there is none.
@@ -25,6 +29,20 @@ impl<V: ?Sized> PinningVerifier<V> {
         }
         let authorities = self.authorities.as_deref();
         authorities.ok_or_else(|| CertificateError::UnknownIssuer.into())
+    }
+
+    fn check_revocation(
+        &self,
+        presented: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Result<(), Error> {
+        match self
+            .revocations
+            .revokes(presented, intermediates, &self.trusted)
+        {
+            true => Err(CertificateError::Revoked.into()),
+            false => Ok(()),
+        }
     }
 }
 
@@ -73,7 +91,9 @@ impl ClientCertVerifier for PinningVerifier<dyn ClientCertVerifier> {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verifier = self.verifier_for(presented)?;
-        verifier.verify_client_cert(presented, intermediates, now)
+        let verified = verifier.verify_client_cert(presented, intermediates, now)?;
+        self.check_revocation(presented, intermediates)?;
+        Ok(verified)
     }
 
     delegate_handshake_signatures!();
@@ -89,7 +109,10 @@ impl ServerCertVerifier for PinningVerifier<dyn ServerCertVerifier> {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verifier = self.verifier_for(presented)?;
-        verifier.verify_server_cert(presented, intermediates, name, ocsp_response, now)
+        let verified =
+            verifier.verify_server_cert(presented, intermediates, name, ocsp_response, now)?;
+        self.check_revocation(presented, intermediates)?;
+        Ok(verified)
     }
 
     delegate_handshake_signatures!();

@@ -1,4 +1,4 @@
-//! Certificates that common recipes make and webpki rejects, each with the command that replaces it.
+//! Why a peer's certificate is rejected, with the remedy. Most are certificates that common recipes make and webpki refuses.
 
 use crate::pss;
 use rustls::{CertificateError, Error};
@@ -44,12 +44,15 @@ pub enum Rejection {
          -algorithm RSA -out KEY.new`"
     )]
     RestrictedPssKey,
+    #[error("is revoked, or a CA above it is: issue one for a new key")]
+    Revoked,
 }
 
 impl Rejection {
     /// `None` for all other errors.
     pub fn of(error: &CertificateError) -> Option<Self> {
         match error {
+            CertificateError::Revoked => Some(Self::Revoked),
             CertificateError::UnsupportedSignatureAlgorithmContext {
                 signature_algorithm_id,
                 ..

@@ -2,6 +2,7 @@
 
 use crate::error::FormatError;
 use crate::pinning::PinningVerifier;
+use crate::revocation::RevocationLists;
 use crate::{pkcs12, provider};
 use logd_codec::pem;
 use rustls::client::danger::ServerCertVerifier;
@@ -24,6 +25,7 @@ pub struct TrustStore {
     pinned: Vec<CertificateDer<'static>>,
     all: Arc<RootCertStore>,
     authorities: Arc<RootCertStore>,
+    revocations: Arc<RevocationLists>,
 }
 
 impl TrustStore {
@@ -72,7 +74,23 @@ impl TrustStore {
             pinned,
             all: all.into(),
             authorities: authorities.into(),
+            revocations: Arc::default(),
         })
+    }
+
+    /// The same certificates, whose verifiers refuse what these lists revoke.
+    #[must_use]
+    pub fn with_revocations(self, revocations: Arc<RevocationLists>) -> Self {
+        Self {
+            revocations,
+            ..self
+        }
+    }
+
+    /// Whether `leaf` or a CA above it is revoked.
+    pub fn revokes(&self, leaf: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> bool {
+        self.revocations
+            .revokes(leaf, intermediates, &self.certificates)
     }
 
     /// All certificates, including the pinned and the skipped ones.
@@ -142,6 +160,8 @@ impl TrustStore {
         let authorities = Some(&self.authorities).filter(|roots| !roots.is_empty());
         Ok(PinningVerifier {
             pinned: self.pinned.clone(),
+            trusted: self.certificates.clone(),
+            revocations: self.revocations.clone(),
             all: build(&self.all)?,
             authorities: authorities.map(build).transpose()?,
         })

@@ -3,22 +3,19 @@
 //! Promise: a handshake ends within its deadline, and their number is bounded.
 //! Not here: Kafka's listeners, which have limits of their own (`server`).
 
-use super::{Ahead, Stream};
+use super::{Acceptor, Stream};
 use crate::metrics;
 use crate::tasks::PanicRestart;
 use logd_crypto::Rejection;
-use rustls::ServerConfig;
 use socket2::{SockRef, TcpKeepalive};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
-use tokio_rustls::TlsAcceptor;
 use tracing::{info, warn};
 
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
@@ -47,13 +44,14 @@ pub async fn speaks_tls(socket: &TcpStream) -> Result<bool, String> {
 
 /// # Errors
 /// If the two do not agree.
-pub async fn encrypted(socket: TcpStream, config: Arc<ServerConfig>) -> Result<Stream, String> {
-    let stream = TlsAcceptor::from(config).accept(Ahead::new(socket)).await;
-    let stream = stream.map_err(|error| match Rejection::of_stream(&error) {
-        Some(rejection) => format!("its TLS handshake failed: its certificate {rejection}"),
-        None => format!("its TLS handshake failed: {error}"),
-    })?;
-    Ok(Stream::encrypted(stream))
+pub async fn encrypted(socket: TcpStream, acceptor: Acceptor) -> Result<Stream, String> {
+    acceptor
+        .accept(socket)
+        .await
+        .map_err(|error| match Rejection::of_stream(&error) {
+            Some(rejection) => format!("its TLS handshake failed: its certificate {rejection}"),
+            None => format!("its TLS handshake failed: {error}"),
+        })
 }
 
 /// Accepts until nobody receives any more. `ready` turns a socket into a connection, or says why not.

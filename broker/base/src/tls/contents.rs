@@ -12,7 +12,7 @@ pub struct TlsError {
 }
 
 impl TlsError {
-    pub(super) fn new(path: &Path, why: impl std::fmt::Display) -> Self {
+    pub fn new(path: &Path, why: impl std::fmt::Display) -> Self {
         Self {
             path: path.to_owned(),
             why: why.to_string(),

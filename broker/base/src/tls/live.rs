@@ -1,12 +1,16 @@
-//! Takes new certificates from their files while the broker runs.
+//! Reloads certificates and revocation lists from their files while the broker runs.
 //!
-//! Promise: new connections get what the files held a few seconds ago; old ones go on. The contents are compared, and not
-//! the files' times: orchestrators swap a link above them.
+//! New connections get what the files held a few seconds ago. Open ones continue, unless their peer's certificate is revoked.
+//! The contents are compared, and not the files' times, because orchestrators swap a link above them.
 
+use super::certificates::Certificates;
 use super::contents::{Contents, TlsError};
 use super::material::Material;
+use super::revocation_file::RevocationFile;
 use crate::config::start::TlsFiles;
 use crate::metrics;
+use rustls::pki_types::CertificateDer;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
@@ -20,31 +24,24 @@ const EXPIRES_SOON: i64 = 7 * 86_400;
 /// Expiry is said this often.
 const LOOKS_PER_WARNING: u64 = 360;
 
-/// The certificates, to use. Clones see the same.
-#[derive(Debug, Clone)]
-pub struct Certificates(watch::Receiver<Arc<Material>>);
-
-impl Certificates {
-    pub fn now(&self) -> Arc<Material> {
-        self.0.borrow().clone()
-    }
-}
-
-/// Reloads the files of the broker and of its listeners. There is one.
+/// Owns the files of the broker and of its listeners. A broker has one.
 #[derive(Debug, Default)]
-pub struct Keeper {
+pub struct CertificateReloader {
     watched: Vec<WatchedFiles>,
+    revocation_file: Option<RevocationFile>,
+    /// Why `tls.crl_file` could not be reloaded.
+    revocation_error: watch::Sender<Option<TlsError>>,
 }
 
 #[derive(Debug)]
 struct WatchedFiles {
     files: TlsFiles,
     live: watch::Sender<Arc<Material>>,
-    /// Why the last reload failed, so that it is logged once.
-    refused: Option<TlsError>,
+    /// Why the last reload failed.
+    refused: watch::Sender<Option<TlsError>>,
 }
 
-impl Keeper {
+impl CertificateReloader {
     /// Loads a set of files, and from now on reloads it.
     ///
     /// # Errors
@@ -52,18 +49,36 @@ impl Keeper {
     pub fn open(&mut self, files: &TlsFiles) -> Result<Certificates, TlsError> {
         let material = Material::read(files)?;
         announce("TLS is on", files, &material);
-        let (live, reader) = watch::channel(Arc::new(material));
-        self.watched.push(WatchedFiles {
+        let watched = WatchedFiles {
             files: files.clone(),
-            live,
-            refused: None,
-        });
-        Ok(Certificates(reader))
+            live: watch::Sender::new(Arc::new(material)),
+            refused: watch::Sender::default(),
+        };
+        let certificates = Certificates {
+            listener: files.listener.clone(),
+            live: watched.live.subscribe(),
+            reload_error: watched.refused.subscribe(),
+            revocation_error: self.revocation_error.subscribe(),
+            clients: Arc::default(),
+        };
+        self.watched.push(watched);
+        Ok(certificates)
     }
 
-    /// Looks until the broker stops. `validate` gets the material in use and its replacement, and may refuse the latter.
+    /// Applies `tls.crl_file` to all sets of files that are open. No port may serve before this.
+    ///
+    /// # Errors
+    /// If the file cannot be used, and the data directory has no earlier copy.
+    pub fn open_revocation_lists(&mut self, path: &Path, data_dir: &Path) -> Result<(), TlsError> {
+        let file = RevocationFile::open(path, data_dir, &self.trusted())?;
+        self.apply_revocations(file)
+    }
+
+    /// Reloads until the broker stops. `validate` gets the material in use and its replacement, and may refuse the latter.
+    /// `has_data_dir` turns true once the broker may write to its data directory.
     pub async fn follow(
         mut self,
+        mut has_data_dir: watch::Receiver<bool>,
         validate: impl Fn(&TlsFiles, &Material, &Material) -> Result<(), TlsError>,
     ) {
         for look in 0_u64.. {
@@ -73,11 +88,106 @@ impl Keeper {
                 .map(|watched| watched.check_expiry(look));
             let Some(least) = left.min() else { return };
             metrics::tls_certificate_left(least as f64);
-            tokio::time::sleep(LOOK_EVERY).await;
-            for watched in &mut self.watched {
+            self.check_revocation_lists(look);
+            tokio::select! {
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+                Ok(()) = has_data_dir.changed() => {}
+            }
+            for watched in &self.watched {
                 watched.reload(&validate).await;
             }
+            let may_save = *has_data_dir.borrow();
+            if let Err(why) = self.reload_revocations(may_save).await {
+                error!(%why, "the revocation lists could not be applied");
+                self.revocation_error.send_replace(Some(why));
+            }
         }
+    }
+
+    fn trusted(&self) -> Vec<CertificateDer<'static>> {
+        self.watched
+            .iter()
+            .flat_map(|watched| watched.live.borrow().trusted().to_vec())
+            .collect()
+    }
+
+    async fn reload_revocations(&mut self, may_save: bool) -> Result<(), TlsError> {
+        let Some(mut file) = self.revocation_file.clone() else {
+            return Ok(());
+        };
+        let trusted = self.trusted();
+        let loading = tokio::task::spawn_blocking(move || {
+            file.reload(&trusted, may_save);
+            file
+        });
+        let file = loading
+            .await
+            .map_err(|why| TlsError::new(Path::new("tls.crl_file"), why))?;
+        self.apply_revocations(file)
+    }
+
+    fn apply_revocations(&mut self, file: RevocationFile) -> Result<(), TlsError> {
+        if self
+            .revocation_file
+            .as_ref()
+            .is_none_or(|before| !Arc::ptr_eq(&before.lists, &file.lists))
+        {
+            for watched in &self.watched {
+                let material = watched
+                    .live
+                    .borrow()
+                    .with_revocations(&watched.files, file.lists.clone())?;
+                if material.revokes(&material.chain) {
+                    let setting = watched.files.setting("cert_file");
+                    error!(
+                        "this broker's own certificate in {setting} is revoked: issue one for a new key"
+                    );
+                }
+                watched.live.send_replace(Arc::new(material));
+            }
+            let issuers: Vec<_> = file
+                .lists
+                .lists()
+                .iter()
+                .map(|list| list.issuer())
+                .collect();
+            info!(?issuers, "revocation lists are in force");
+            let withdrawn = self
+                .revocation_file
+                .as_ref()
+                .map_or(0, |before| before.lists.withdrawn_in(&file.lists));
+            if withdrawn > 0 {
+                warn!(
+                    withdrawn,
+                    "tls.crl_file lacks entries that it had before; unless their certificates have expired, they are valid again"
+                );
+            }
+        }
+        if self.revocation_error.send_replace(file.error.clone()) != file.error
+            && let Some(why) = &file.error
+        {
+            error!(%why, "the revocation lists cannot be reloaded or saved; the last usable ones stay in force");
+        }
+        self.revocation_file = Some(file);
+        Ok(())
+    }
+
+    fn check_revocation_lists(&self, look: u64) {
+        let lists = self
+            .revocation_file
+            .iter()
+            .flat_map(|file| file.lists.lists());
+        let expired: Vec<_> = lists
+            .filter(|list| list.next_update().is_some_and(|at| at < unix_seconds()))
+            .map(|list| list.issuer())
+            .collect();
+        if !expired.is_empty() && look.is_multiple_of(LOOKS_PER_WARNING) {
+            warn!(issuers = ?expired, "revocation lists in tls.crl_file have expired; they stay in force, but may lack newer revocations");
+        }
+        metrics::set_tls_revocation_problems(
+            !expired.is_empty(),
+            self.revocation_error.borrow().is_some(),
+        );
     }
 }
 
@@ -94,7 +204,7 @@ impl WatchedFiles {
     }
 
     async fn reload(
-        &mut self,
+        &self,
         validate: &impl Fn(&TlsFiles, &Material, &Material) -> Result<(), TlsError>,
     ) {
         let now = self.live.borrow().clone();
@@ -103,22 +213,21 @@ impl WatchedFiles {
             other => other,
         };
         match loaded {
-            Ok(None) => self.refused = None,
+            Ok(None) => drop(self.refused.send_replace(None)),
             Ok(Some(new)) => {
                 // Publish first: the log line and the metric imply that the new certificate is in use.
                 let new = Arc::new(new);
                 self.live.send_replace(new.clone());
                 announce("a new certificate is in use", &self.files, &new);
                 metrics::tls_reloaded(true);
-                self.refused = None;
+                self.refused.send_replace(None);
             }
             Err(why) => {
                 self.reload_ca(&now).await;
-                if self.refused.as_ref() != Some(&why) {
+                if self.refused.send_replace(Some(why.clone())).as_ref() != Some(&why) {
                     let listener = self.files.listener.as_deref();
                     error!(listener, %why, "the new certificate cannot be used; the old one stays in use");
                     metrics::tls_reloaded(false);
-                    self.refused = Some(why);
                 }
             }
         }
@@ -140,10 +249,11 @@ impl WatchedFiles {
         current: &Material,
         read: impl FnOnce(&TlsFiles) -> Result<Contents, TlsError> + Send + 'static,
     ) -> Result<Option<Material>, TlsError> {
+        let revocations = current.revocations.clone();
         let (files, current) = (self.files.clone(), current.contents.clone());
         let loading = tokio::task::spawn_blocking(move || match read(&files)? {
             contents if contents == current => Ok(None),
-            contents => Material::new(&files, contents).map(Some),
+            contents => Material::new(&files, contents, revocations).map(Some),
         });
         let loaded = loading.await;
         loaded.unwrap_or_else(|why| Err(TlsError::new(&self.files.cert, why)))
@@ -160,7 +270,10 @@ fn announce(event: &str, files: &TlsFiles, material: &Material) {
 
 /// Seconds until a certificate expires.
 fn seconds_left(material: &Material) -> i64 {
+    material.expires.saturating_sub(unix_seconds())
+}
+
+fn unix_seconds() -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_or(0, |d| i64::try_from(d.as_secs()).unwrap_or(i64::MAX));
-    material.expires.saturating_sub(now)
+    now.map_or(0, |d| i64::try_from(d.as_secs()).unwrap_or(i64::MAX))
 }

@@ -3,7 +3,7 @@
 use super::contents::{Contents, TlsError};
 use super::warnings;
 use crate::config::start::{ClientCertificates, TlsFiles};
-use logd_crypto::{FormatError, Identity, IdentityError, Secret, TrustStore};
+use logd_crypto::{FormatError, Identity, IdentityError, RevocationLists, Secret, TrustStore};
 use logd_proto::pem::PemError;
 use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
@@ -42,7 +42,10 @@ pub struct Material {
     pub(super) contents: Contents,
     /// This broker's certificate, then the intermediate ones.
     pub chain: Vec<CertificateDer<'static>>,
+    identity: Identity,
     pub(super) trust: Option<TrustStore>,
+    /// `None` unless `tls.crl_file` is set.
+    pub(super) revocations: Option<Arc<RevocationLists>>,
     without_certificates: Arc<ServerConfig>,
     requested: Option<Arc<ServerConfig>>,
     required: Option<Arc<ServerConfig>>,
@@ -70,13 +73,46 @@ impl Material {
     /// # Errors
     /// A file that cannot be read, or does not fit the others.
     pub fn read(files: &TlsFiles) -> Result<Self, TlsError> {
-        Self::new(files, Contents::read(files)?)
+        Self::new(files, Contents::read(files)?, None)
     }
 
     /// Opening a keystore can take seconds of CPU time.
-    pub(super) fn new(files: &TlsFiles, contents: Contents) -> Result<Self, TlsError> {
-        let identity = identity(files, &contents)?;
-        let trust = trust_store(files, &contents)?;
+    pub(super) fn new(
+        files: &TlsFiles,
+        contents: Contents,
+        revocations: Option<Arc<RevocationLists>>,
+    ) -> Result<Self, TlsError> {
+        let (identity, trust) = (identity(files, &contents)?, trust_store(files, &contents)?);
+        Self::build(files, contents, identity, trust, revocations)
+    }
+
+    /// The same certificate and CAs, with other revocation lists.
+    ///
+    /// # Errors
+    /// If rustls rejects the configuration.
+    pub fn with_revocations(
+        &self,
+        files: &TlsFiles,
+        revocations: Arc<RevocationLists>,
+    ) -> Result<Self, TlsError> {
+        Self::build(
+            files,
+            self.contents.clone(),
+            self.identity.clone(),
+            self.trust.clone(),
+            Some(revocations),
+        )
+    }
+
+    fn build(
+        files: &TlsFiles,
+        contents: Contents,
+        identity: Identity,
+        trust: Option<TrustStore>,
+        revocations: Option<Arc<RevocationLists>>,
+    ) -> Result<Self, TlsError> {
+        let trust =
+            trust.map(|trust| trust.with_revocations(revocations.clone().unwrap_or_default()));
         let unusable = |why: rustls::Error| TlsError::new(&files.cert, why);
         let server = |clients| {
             let mut config = ServerConfig::builder_with_provider(PROVIDER.clone())
@@ -117,10 +153,35 @@ impl Material {
             warnings,
             contents,
             chain,
+            identity,
             trust,
+            revocations,
             expires,
             names,
         })
+    }
+
+    /// The CAs of `ca_file`.
+    pub fn trusted(&self) -> &[CertificateDer<'static>] {
+        self.trust.as_ref().map_or(&[], TrustStore::certificates)
+    }
+
+    /// Whether the first certificate of `chain`, or a CA above it, is revoked.
+    pub(super) fn revokes(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let (Some(trust), [leaf, intermediates @ ..]) = (&self.trust, chain) else {
+            return false;
+        };
+        trust.revokes(leaf, intermediates)
+    }
+
+    /// As [`Material::revokes`], for an open connection. That can outlive its CA, whose successor then revokes its key.
+    pub(super) fn ends_connection(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let is_mentioned = self
+            .revocations
+            .as_ref()
+            .is_some_and(|lists| chain.iter().any(|certificate| lists.mentions(certificate)));
+        self.revokes(chain)
+            || is_mentioned && logd_crypto::trusted_issuer(chain, self.trusted()).is_none()
     }
 
     /// Whether a client that connects to this host finds it among the certificate's subject alternative names.
@@ -131,7 +192,7 @@ impl Material {
     }
 
     /// How a listener that asks for certificates in this way answers TLS.
-    pub fn server(&self, asked: ClientCertificates) -> Arc<ServerConfig> {
+    pub(super) fn server(&self, asked: ClientCertificates) -> Arc<ServerConfig> {
         let asking = match asked {
             ClientCertificates::None => None,
             ClientCertificates::Requested => self.requested.as_ref(),
@@ -142,13 +203,8 @@ impl Material {
     }
 
     /// How the broker-to-broker port answers TLS.
-    pub fn server_of_brokers(&self) -> Arc<ServerConfig> {
+    pub(super) fn server_of_brokers(&self) -> Arc<ServerConfig> {
         self.of_brokers.clone()
-    }
-
-    /// How the operators' HTTP port answers TLS.
-    pub fn server_of_web(&self) -> Arc<ServerConfig> {
-        self.without_certificates.clone()
     }
 
     /// How other brokers are dialled.

@@ -6,22 +6,29 @@
 
 mod accept;
 mod ahead;
+mod certificates;
+mod clients;
 mod contents;
 mod gathering;
 mod identity;
 mod live;
 mod material;
 mod peer_check;
+mod report;
+mod revocable;
+mod revocation_file;
 mod stream;
 mod subject;
 mod warnings;
 
 pub use accept::{accept, encrypted, speaks_tls};
-pub use ahead::Ahead;
+use ahead::Ahead;
+pub use certificates::{Acceptor, Certificates};
 pub use contents::TlsError;
 pub use identity::broker_names;
-pub use live::{Certificates, Keeper};
+pub use live::CertificateReloader;
 pub use material::Material;
 pub use peer_check::{CertificateDefect, peer_defects};
+pub use revocable::Revocable;
 pub use stream::Stream;
 pub use subject::{Subject, subject};

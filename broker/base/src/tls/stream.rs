@@ -4,9 +4,11 @@
 
 use super::Ahead;
 use super::gathering::Gathering;
+use super::revocable::Revocable;
 use rustls::pki_types::CertificateDer;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -20,31 +22,38 @@ pub enum Stream {
 
 #[derive(Debug)]
 pub struct Encrypted {
-    stream: TlsStream<Ahead<TcpStream>>,
+    stream: Revocable<TlsStream<Ahead<TcpStream>>>,
     gathering: Option<Gathering>,
+    /// Counts this connection among those of its client's certificate.
+    _connection_token: Option<Arc<()>>,
 }
 
 impl Stream {
-    pub fn encrypted(stream: TlsStream<Ahead<TcpStream>>) -> Self {
+    pub(super) fn encrypted(
+        stream: Revocable<TlsStream<Ahead<TcpStream>>>,
+        connection_token: Option<Arc<()>>,
+    ) -> Self {
         Self::Tls(Box::new(Encrypted {
             stream,
             gathering: None,
+            _connection_token: connection_token,
         }))
     }
 
-    /// The same for a reader that makes room for more than one record only if so many bytes are sure to come.
-    pub fn encrypted_frames(stream: TlsStream<Ahead<TcpStream>>) -> Self {
-        Self::Tls(Box::new(Encrypted {
-            stream,
-            gathering: Some(Gathering::new()),
-        }))
+    /// For a reader that makes room for more than one TLS record only if so many bytes are sure to come.
+    #[must_use]
+    pub fn for_frames(mut self) -> Self {
+        if let Stream::Tls(tls) = &mut self {
+            tls.gathering = Some(Gathering::new());
+        }
+        self
     }
 
     /// The certificate that the client showed.
     pub fn certificate(&self) -> Option<&CertificateDer<'static>> {
         match self {
             Stream::Plain(_) => None,
-            Stream::Tls(tls) => tls.stream.get_ref().1.peer_certificates()?.first(),
+            Stream::Tls(tls) => tls.stream.inner.get_ref().1.peer_certificates()?.first(),
         }
     }
 }
@@ -53,7 +62,7 @@ impl Encrypted {
     fn read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = self.read_all(cx, buffer);
         if let Some(gathering) = &mut self.gathering {
-            let socket = self.stream.get_ref().0.socket();
+            let socket = self.stream.inner.get_ref().0.socket();
             match &read {
                 Poll::Pending => gathering.wait(socket, buffer.remaining(), cx),
                 Poll::Ready(_) => gathering.has_read(),

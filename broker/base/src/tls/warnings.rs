@@ -54,8 +54,7 @@ pub(super) fn of_ca_file(
     }
     if String::from_utf8_lossy(contents).contains("-----BEGIN X509 CRL-----") {
         warnings.push(format!(
-            "the revocation list in {ca_file} is ignored, so revoked certificates are accepted: deny their principals by \
-             ACL, or replace the CA"
+            "the revocation list in {ca_file} is ignored, because only the lists in tls.crl_file revoke certificates"
         ));
     }
     if trust.trusts_end_entity_as_ca() {

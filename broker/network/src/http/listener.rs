@@ -117,13 +117,13 @@ async fn handshake(
     site: Arc<dyn Site>,
 ) -> Result<(Stream, SocketAddr), String> {
     let local = socket.local_addr().map_err(|error| error.to_string())?;
-    let (config, required) = match site.tls(peer.ip(), local.ip()) {
+    let (acceptor, required) = match site.tls(peer.ip(), local.ip()) {
         TlsPolicy::Off => return Ok((Stream::Plain(socket), peer)),
-        TlsPolicy::Optional(config) => (config, false),
-        TlsPolicy::Required(config) => (config, true),
+        TlsPolicy::Optional(acceptor) => (acceptor, false),
+        TlsPolicy::Required(acceptor) => (acceptor, true),
     };
     let stream = match tls::speaks_tls(&socket).await? {
-        true => tls::encrypted(socket, config).await?,
+        true => tls::encrypted(socket, acceptor).await?,
         false if required => {
             return Err("plaintext connection, but the port requires TLS (https://)".into());
         }

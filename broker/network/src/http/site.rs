@@ -4,7 +4,7 @@ use super::stall::{RequestBody, StallLimit};
 use axum::http::Request;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
-use rustls::ServerConfig;
+use logd_base::tls::Acceptor;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,8 @@ pub type RequestHandler =
 pub enum TlsPolicy {
     Off,
     /// The client's first byte decides.
-    Optional(Arc<ServerConfig>),
-    Required(Arc<ServerConfig>),
+    Optional(Acceptor),
+    Required(Acceptor),
 }
 
 #[derive(Debug, Clone, Copy)]

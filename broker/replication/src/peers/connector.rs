@@ -174,15 +174,26 @@ async fn handshake(uri: &Uri, config: Arc<ClientConfig>) -> io::Result<TlsStream
 }
 
 async fn encrypted(address: &str, security: &Security) -> Result<Channel, RpcError> {
-    let (certificates, peers) = (security.certificates.now(), security.peers.clone());
+    let security = security.clone();
     let connect = move |uri: Uri| {
-        let (config, peers) = (certificates.client(), peers.clone());
+        let Security {
+            certificates,
+            peers,
+            ..
+        } = security.clone();
         async move {
-            let stream = handshake(&uri, config).await?;
-            let shown = stream.get_ref().1.peer_certificates();
-            let shown = shown.and_then(|all| all.first());
-            match shown.is_some_and(|certificate| !broker_names(certificate, &peers).is_empty()) {
-                true => Ok(TokioIo::new(stream)),
+            let stream = handshake(&uri, certificates.now().client()).await?;
+            let chain = stream
+                .get_ref()
+                .1
+                .peer_certificates()
+                .unwrap_or_default()
+                .to_vec();
+            match chain
+                .first()
+                .is_some_and(|certificate| !broker_names(certificate, &peers).is_empty())
+            {
+                true => Ok(TokioIo::new(certificates.until_revoked(stream, &chain))),
                 false => Err(io::Error::other(
                     "the certificate that it shows is not a broker's (rpc.peers says which are; a star in a dns: pattern matches one label)",
                 )),

@@ -216,7 +216,7 @@ async fn enter(
         (TlsMode::Off, true) => return Err("TLS connection, but rpc.tls is off".into()),
         _ => {}
     }
-    let stream = tls::encrypted(socket, security.certificates.now().server_of_brokers()).await?;
+    let stream = tls::encrypted(socket, security.certificates.rpc_acceptor()).await?;
     let shown = stream.certificate().ok_or("it presented no certificate")?;
     let certified = Certified {
         subject: subject(shown).ok_or("the subject of its certificate cannot be read")?,

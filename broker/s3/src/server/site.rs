@@ -108,10 +108,10 @@ impl Site for S3Site {
             ClientCertificates::Required => ClientCertificates::Required,
             _ => ClientCertificates::None,
         };
-        let config = self.certificates.as_ref().map(|c| c.now().server(asked));
-        match (terms.tls, config) {
-            (TlsMode::On, Some(config)) => TlsPolicy::Required(config),
-            (TlsMode::Optional, Some(config)) => TlsPolicy::Optional(config),
+        let acceptor = self.certificates.as_ref().map(|c| c.acceptor(asked));
+        match (terms.tls, acceptor) {
+            (TlsMode::On, Some(acceptor)) => TlsPolicy::Required(acceptor),
+            (TlsMode::Optional, Some(acceptor)) => TlsPolicy::Optional(acceptor),
             _ => TlsPolicy::Off,
         }
     }

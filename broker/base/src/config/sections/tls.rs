@@ -24,6 +24,10 @@ settings! {
     /// File whose first line is the password of the truststore.
     ca_password_file: String = "";
 
+    /// Certificate revocation lists for all ports: PEM with any number of lists, or one in DER. Changed
+    /// contents are reloaded without a restart, and end the connections of revoked certificates.
+    crl_file: String = "";
+
     /// TLS for clients. on: required; optional: TLS and plaintext on the same port; off; auto: on
     /// if a certificate is set.
     mode: String = AUTO, dynamic;

@@ -31,6 +31,8 @@ pub struct Config {
     pub rpc: RpcConfig,
     /// For all ports but the listeners that have files of their own.
     pub tls: Option<TlsFiles>,
+    /// `tls.crl_file`, which applies to every port.
+    pub crl_file: Option<std::path::PathBuf>,
     pub auth: AuthConfig,
     pub oauth: Option<OAuthConfig>,
     pub first_users: FirstUsers,
@@ -131,6 +133,7 @@ impl Config {
             console: ConsoleConfig::resolve(&raw.console)?,
             rpc: ports.rpc,
             tls,
+            crl_file: tls_files::crl_file(raw)?,
             auth: security::auth(raw, authenticates)?,
             oauth: oauth::resolve(&raw.oauth)?,
             first_users: FirstUsers {

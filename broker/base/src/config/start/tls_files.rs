@@ -96,6 +96,24 @@ pub(super) fn of_broker(raw: &RawConfig) -> Result<Option<TlsFiles>, ConfigError
     }
 }
 
+/// The file of revocation lists.
+///
+/// # Errors
+/// If no port verifies certificates, so that the lists would have no effect.
+pub(super) fn crl_file(raw: &RawConfig) -> Result<Option<PathBuf>, ConfigError> {
+    let mut listeners = raw.kafka.listeners.iter().map(Some).chain([None]);
+    match raw.tls.crl_file.as_str() {
+        "" => Ok(None),
+        path if listeners.any(|own| !FileNames::of(raw, own).ca.is_empty()) => {
+            Ok(Some(path.into()))
+        }
+        _ => Err(ConfigError::Security {
+            key: "tls.crl_file",
+            why: "this file also needs tls.ca_file".into(),
+        }),
+    }
+}
+
 /// The files of a listener that names any of its own.
 ///
 /// # Errors
@@ -172,6 +190,7 @@ mod tests {
             (BROKER, "key_file = 'x'", "\"out\" also needs a cert_file"),
             (BROKER, "ca_password_file = 'x'", "needs a ca_file"),
             ("", "ca_file = 'x'", "needs a cert_file"),
+            ("[tls]\ncrl_file = 'x'\n", "", "needs tls.ca_file"),
             (
                 "[tls]\nkey_password_file = 'x'\n",
                 "",

@@ -72,12 +72,107 @@ pub struct FailedReplica {
     #[prost(bool, optional, tag = "100")]
     pub stalled: ::core::option::Option<bool>,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeSecurityResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub brokers: ::prost::alloc::vec::Vec<BrokerSecurity>,
+    /// Brokers that did not answer.
+    #[prost(int32, repeated, tag = "2")]
+    pub silent: ::prost::alloc::vec::Vec<i32>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BrokerSecurity {
+    #[prost(int32, tag = "1")]
+    pub node_id: i32,
+    #[prost(message, repeated, tag = "2")]
+    pub ports: ::prost::alloc::vec::Vec<crate::rpc::admin::Port>,
+    /// "off", "log" or "on".
+    #[prost(string, tag = "3")]
+    pub acls: ::prost::alloc::string::String,
+    /// Both lists have a limit.
+    #[prost(message, repeated, tag = "4")]
+    pub visitors: ::prost::alloc::vec::Vec<crate::rpc::admin::Visitor>,
+    #[prost(message, repeated, tag = "5")]
+    pub denials: ::prost::alloc::vec::Vec<crate::rpc::admin::Denial>,
+    /// The name in its certificate by which others know it; empty while it is bound to none.
+    #[prost(string, tag = "6")]
+    pub identity: ::prost::alloc::string::String,
+    /// Absent from releases before 0.1.4.
+    #[prost(message, optional, tag = "100")]
+    pub certificates: ::core::option::Option<BrokerCertificates>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnreportedBroker {
     #[prost(int32, tag = "1")]
     pub node_id: i32,
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BrokerCertificates {
+    #[prost(message, repeated, tag = "1")]
+    pub sets: ::prost::alloc::vec::Vec<CertificateSet>,
+}
+/// The files of `\[tls\]`, or those of a Kafka listener, as the broker has loaded them.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CertificateSet {
+    /// Empty for `\[tls\]`.
+    #[prost(string, tag = "1")]
+    pub listener: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub own: ::core::option::Option<Certificate>,
+    #[prost(bool, tag = "3")]
+    pub is_revoked: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub trusted: ::prost::alloc::vec::Vec<Certificate>,
+    #[prost(message, repeated, tag = "5")]
+    pub revocation_lists: ::prost::alloc::vec::Vec<RevocationList>,
+    /// Why changed files are not in use.
+    #[prost(string, repeated, tag = "6")]
+    pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those presented since the broker started, without brokers' and revoked ones.
+    #[prost(message, repeated, tag = "7")]
+    pub clients: ::prost::alloc::vec::Vec<ClientCertificate>,
+    /// Some were left out, because the list has a limit.
+    #[prost(bool, tag = "8")]
+    pub clients_incomplete: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Certificate {
+    #[prost(string, tag = "1")]
+    pub subject: ::prost::alloc::string::String,
+    /// The start of the public key's SHA-256 hash, in hex.
+    #[prost(string, tag = "2")]
+    pub key_id: ::prost::alloc::string::String,
+    #[prost(int64, tag = "3")]
+    pub not_after_ms: i64,
+    #[prost(string, tag = "4")]
+    pub issuer: ::prost::alloc::string::String,
+    /// Of the nearest trusted CA above it; empty if there is none.
+    #[prost(string, tag = "5")]
+    pub issuer_key_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevocationList {
+    #[prost(string, tag = "1")]
+    pub issuer: ::prost::alloc::string::String,
+    /// Empty if no trusted CA has signed it.
+    #[prost(string, tag = "2")]
+    pub issuer_key_id: ::prost::alloc::string::String,
+    /// The same for lists that revoke the same certificates.
+    #[prost(string, tag = "3")]
+    pub fingerprint: ::prost::alloc::string::String,
+    #[prost(int64, optional, tag = "4")]
+    pub next_update_ms: ::core::option::Option<i64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientCertificate {
+    #[prost(message, optional, tag = "1")]
+    pub certificate: ::core::option::Option<Certificate>,
+    #[prost(uint32, tag = "2")]
+    pub connections: u32,
+    #[prost(int64, tag = "3")]
+    pub last_handshake_ms: i64,
 }
 /// Generated client implementations.
 pub mod admin_client {
@@ -744,7 +839,7 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<crate::rpc::admin::DescribeSecurityRequest>,
         ) -> std::result::Result<
-            tonic::Response<crate::rpc::admin::DescribeSecurityResponse>,
+            tonic::Response<super::DescribeSecurityResponse>,
             tonic::Status,
         > {
             self.inner
@@ -1087,7 +1182,7 @@ pub mod admin_server {
             &self,
             request: tonic::Request<crate::rpc::admin::DescribeSecurityRequest>,
         ) -> std::result::Result<
-            tonic::Response<crate::rpc::admin::DescribeSecurityResponse>,
+            tonic::Response<super::DescribeSecurityResponse>,
             tonic::Status,
         >;
         /// From now on a broker is who shows a certificate with this name.
@@ -2298,7 +2393,7 @@ pub mod admin_server {
                     > tonic::server::UnaryService<
                         crate::rpc::admin::DescribeSecurityRequest,
                     > for DescribeSecuritySvc<T> {
-                        type Response = crate::rpc::admin::DescribeSecurityResponse;
+                        type Response = super::DescribeSecurityResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
