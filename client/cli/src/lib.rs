@@ -11,6 +11,7 @@ mod cli;
 
 mod completion;
 mod copies;
+mod expiry;
 mod failover;
 mod interrupt;
 mod usage;
@@ -90,10 +91,11 @@ fn start(context: &mut Context, command: Command) -> Result<Exit, Failure> {
 
 /// Others need neither certificates nor a password.
 fn asks_a_cluster(command: &Command) -> bool {
-    !matches!(
-        command,
-        Command::Ca { .. } | Command::Completion(_) | Command::Debug { .. } | Command::Dev { .. }
-    )
+    match command {
+        Command::Ca { action } => action.asks_a_cluster(),
+        Command::Completion(_) | Command::Debug { .. } | Command::Dev { .. } => false,
+        _ => true,
+    }
 }
 
 /// One arm per family. Boxed, because a family's future holds everything any of its commands needs.
@@ -125,7 +127,7 @@ async fn run(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Bench { action } => logctl_records::bench(context, action).await,
         Command::Dev { action } => Box::pin(dev::run(context, action)).await,
         Command::Completion(options) => completion::run(context, options),
-        Command::Ca { action } => ca::run(context, action),
+        Command::Ca { action } => Box::pin(ca::run(context, action)).await,
         // Blocks on a disk; nothing else runs.
         Command::Debug { action } => logctl_records::debug(context, action),
     }

@@ -271,6 +271,86 @@ fn the_lag_of_a_hidden_topic_is_unknown() {
     );
 }
 
+/// Each command fails, or shows the visible part; none names the hidden part, or prints an empty list without saying why.
+#[test]
+fn reports_to_a_partly_authorized_user_do_not_pass_hidden_for_empty() {
+    let broker = SecuredBroker::start();
+    for name in ["open", "secret"] {
+        broker.admin(&format!("topic create {name}"));
+        broker.admin(&format!("produce {name} -k key --tombstone"));
+        broker.admin(&format!(
+            "group seek {name}-readers --topic {name} --to start --execute"
+        ));
+    }
+    for line in [
+        "topic list",
+        "topic list --sizes",
+        "group list",
+        "group lag",
+    ] {
+        broker.run(CERTIFICATE, line).says("may not describe");
+    }
+    broker.admin("acl allow User:CN=ann --operation describe --topic open --on-group open-readers");
+    for line in [
+        "topic list",
+        "topic describe open",
+        "topic offsets open",
+        "group list",
+        "group lag",
+        "group describe open-readers",
+    ] {
+        let shown = broker.run(CERTIFICATE, line);
+        assert!(
+            shown.code(0).out.contains("open") && !shown.out.contains("secret"),
+            "{line}: {}",
+            shown.out
+        );
+    }
+    let sizes = broker.run(CERTIFICATE, "topic list --sizes");
+    assert!(
+        sizes.out.is_empty() || sizes.json()[0]["size"].is_null(),
+        "{}",
+        sizes.out
+    );
+    for line in [
+        "topic describe secret",
+        "topic offsets secret",
+        "consume open -e",
+        "group describe secret-readers",
+        "group lag secret-readers",
+        "acl list",
+        "user list",
+        "quota list",
+        "export",
+        "cluster info",
+        "cluster health",
+        "cluster config describe",
+        "cluster rebalance status",
+        "node list",
+        "partition list",
+        "top --once",
+        "backup status",
+        "mirror status",
+        "bucket list",
+        "security check",
+        "security clients",
+        "security denied",
+        "security certificates",
+        "ca check pki",
+    ] {
+        let refused = broker.run(CERTIFICATE, line);
+        let names_the_cause = ["denied", "AUTHORIZATION_FAILED", "permission"]
+            .iter()
+            .any(|word| refused.err.contains(word));
+        assert!(
+            refused.code != Some(0) && names_the_cause,
+            "{line}: {}{}",
+            refused.out,
+            refused.err
+        );
+    }
+}
+
 #[test]
 fn an_operation_that_contradicts_a_shorthand_is_refused() {
     let broker = SecuredBroker::start();

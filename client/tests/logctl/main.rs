@@ -23,6 +23,7 @@ mod apply;
 mod authorization;
 mod backup;
 mod ca;
+mod ca_lifecycle;
 mod completion;
 mod dev;
 mod dev_s3;

@@ -4,72 +4,166 @@
 //! an hour ago, for machines whose clocks are behind.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use logctl_common::failure::{Exit, Failure};
+use logd_crypto::CertificateInfo;
 use logd_proto::pem;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, Error, ExtendedKeyUsagePurpose,
-    IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
+    DnType, Error, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    PKCS_ECDSA_P256_SHA256, PublicKeyData, RevokedCertParams, SanType, date_time_ymd,
 };
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::holder::Holder;
-use super::{AUTHORITY, AUTHORITY_KEY, read};
-
-const NAME: &str = "logd development authority";
+use super::{AUTHORITY, AUTHORITY_DAYS, AUTHORITY_KEY, bundle, read};
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 
 pub struct Authority {
+    pub folder: PathBuf,
     /// Its certificate, for those who shall trust it. During a rotation, other CAs stand beside it.
     pub certificate: String,
     /// The PEM block in it that belongs to the key.
     pub own_block: String,
+    pub info: CertificateInfo,
+    pub der: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// A new certificate and its key, both PEM.
-    pub fn create(days: u32) -> Result<(String, String), Failure> {
-        let key = key()?;
-        Ok((certificate(&key, days)?, key.serialize_pem()))
+    /// The certificate of a new CA, in PEM. Its subject is unique, because many TLS libraries look issuers up by name only.
+    pub fn create(key: &KeyPair, days: u32) -> Result<String, Failure> {
+        certificate(key, &format!("logd CA {}", key_id(key)), days)
     }
 
-    /// Its file with a new certificate for the same key: what it has issued stays good.
+    /// Its file with a new certificate for the same key and subject: what it has issued stays good.
     pub fn renewed(&self, days: u32) -> Result<String, Failure> {
-        let renewed = certificate(self.issuer.key(), days)?;
+        let foreign = || {
+            let message = format!(
+                "only a CA whose subject is a common name can be renewed, and this one is {}",
+                self.info.subject
+            );
+            Failure::new(Exit::Failed, message).hint("renew it with the tool that created it")
+        };
+        let (_, parsed) = X509Certificate::from_der(&self.der).map_err(|_| foreign())?;
+        let name = parsed
+            .subject()
+            .iter_common_name()
+            .next()
+            .and_then(|name| name.as_str().ok());
+        let name = name
+            .filter(|_| parsed.subject().iter_attributes().count() == 1)
+            .ok_or_else(foreign)?;
+        let renewed = certificate(self.issuer.key(), name, days)?;
         Ok(self
             .certificate
             .replacen(&self.own_block, renewed.trim_end(), 1))
     }
 
+    /// The CA that issues certificates.
     pub fn open(folder: &Path) -> Result<Authority, Failure> {
         let hint = format!(
             "create a certificate authority with `logctl ca init {}`",
             folder.display()
         );
         let certificate = read(&folder.join(AUTHORITY)).map_err(|failure| failure.hint(&hint))?;
-        let key = read(&folder.join(AUTHORITY_KEY)).map_err(|failure| failure.hint(&hint))?;
-        let unusable = |error| failed(&folder.display().to_string(), &error);
-        let key = KeyPair::from_pem(&key).map_err(unusable)?;
-        let own_block = block_of(&certificate, &key)
-            .ok_or_else(|| {
-                let message = format!(
-                    "no certificate in {} belongs to {AUTHORITY_KEY}",
-                    folder.join(AUTHORITY).display()
-                );
-                Failure::new(Exit::Failed, message)
-                    .hint("add this CA's own certificate to that file")
-            })?
-            .to_owned();
-        let issuer = Issuer::from_ca_cert_pem(&own_block, key).map_err(unusable)?;
-        Ok(Authority {
-            certificate,
-            own_block,
-            issuer,
+        let key = read_key(&folder.join(AUTHORITY_KEY)).map_err(|failure| failure.hint(&hint))?;
+        Self::of_key(folder, certificate, key)?.ok_or_else(|| {
+            let message = format!(
+                "no certificate in {} belongs to {AUTHORITY_KEY}",
+                folder.join(AUTHORITY).display()
+            );
+            Failure::new(Exit::Failed, message).hint("add this CA's own certificate to that file")
         })
+    }
+
+    /// The CA of another key file, during a rotation. `None` unless that file exists and `ca.crt` has its certificate.
+    pub fn open_other(folder: &Path, key_file: &str) -> Result<Option<Authority>, Failure> {
+        match folder.join(key_file) {
+            path if path.exists() => {
+                Self::of_key(folder, read(&folder.join(AUTHORITY))?, read_key(&path)?)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn of_key(
+        folder: &Path,
+        certificate: String,
+        key: KeyPair,
+    ) -> Result<Option<Authority>, Failure> {
+        let id = key_id(&key);
+        let Some((info, own_block)) = bundle::certificates(&certificate)
+            .into_iter()
+            .find(|(info, _)| info.key_id == id)
+        else {
+            return Ok(None);
+        };
+        let Some(der) = pem::certificates(own_block.as_bytes())
+            .unwrap_or_default()
+            .pop()
+        else {
+            return Ok(None);
+        };
+        let issuer =
+            Issuer::from_ca_cert_der(&der, key).map_err(|error| failed(&info.subject, &error))?;
+        Ok(Some(Authority {
+            folder: folder.to_owned(),
+            own_block: own_block.to_owned(),
+            certificate,
+            info,
+            der,
+            issuer,
+        }))
+    }
+
+    /// A revocation list in PEM. Brokers read it from a file, so it may last as long as a CA does.
+    pub fn revocation_list<'a>(
+        &self,
+        serials: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<String, Failure> {
+        let dates = params(AUTHORITY_DAYS);
+        let revoked = serials.map(|serial| RevokedCertParams {
+            serial_number: serial.to_vec().into(),
+            revocation_time: dates.not_before,
+            reason_code: None,
+            invalidity_date: None,
+        });
+        let key_identifier = X509Certificate::from_der(&self.der)
+            .ok()
+            .and_then(|(_, parsed)| {
+                parsed
+                    .iter_extensions()
+                    .find_map(|extension| match extension.parsed_extension() {
+                        ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
+                        _ => None,
+                    })
+            });
+        let list = CertificateRevocationListParams {
+            this_update: dates.not_before,
+            next_update: dates.not_after,
+            crl_number: dates.serial_number.unwrap_or_else(|| 1.into()),
+            issuing_distribution_point: None,
+            revoked_certs: revoked.collect(),
+            key_identifier_method: key_identifier
+                .map_or(KeyIdMethod::Sha256, KeyIdMethod::PreSpecified),
+        };
+        list.signed_by(&self.issuer)
+            .and_then(|list| list.pem())
+            .map_err(|error| {
+                Failure::new(
+                    Exit::Failed,
+                    format!(
+                        "{} cannot sign a revocation list: {error}",
+                        self.info.subject
+                    ),
+                )
+            })
     }
 
     /// A certificate for somebody's key, with the names under which a broker is reached.
@@ -108,22 +202,23 @@ impl Authority {
     }
 }
 
-/// The PEM block of the first certificate for this key.
-fn block_of<'a>(bundle: &'a str, key: &KeyPair) -> Option<&'a str> {
-    let blocks = bundle.split_inclusive("-----END CERTIFICATE-----");
-    let mut blocks =
-        blocks.filter_map(|text| Some(&text[text.rfind("-----BEGIN CERTIFICATE-----")?..]));
-    blocks.find(|block| {
-        let found = pem::certificates(block.as_bytes()).unwrap_or_default();
-        let parsed = found.first().map(|der| X509Certificate::from_der(der));
-        matches!(parsed, Some(Ok((_, parsed))) if *parsed.public_key().subject_public_key.data == *key.public_key_raw())
+pub fn key_id(key: &KeyPair) -> String {
+    logd_crypto::key_id(&key.subject_public_key_info())
+}
+
+pub fn read_key(path: &Path) -> Result<KeyPair, Failure> {
+    KeyPair::from_pem(&read(path)?).map_err(|error| {
+        Failure::new(
+            Exit::Failed,
+            format!("{}: the key cannot be used: {error}", path.display()),
+        )
     })
 }
 
 /// An authority's own certificate.
-fn certificate(key: &KeyPair, days: u32) -> Result<String, Failure> {
+fn certificate(key: &KeyPair, name: &str, days: u32) -> Result<String, Failure> {
     let mut params = params(days);
-    params.distinguished_name.push(DnType::CommonName, NAME);
+    params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let signed = params.self_signed(key);

@@ -9,13 +9,14 @@ use clap::{ArgGroup, Args};
 use logctl_common::context::Context;
 use logctl_common::credentials::USER;
 use logctl_common::failure::{Exit, Failure, Tally};
-use rcgen::KeyPair;
 
 use super::authority::{self, Authority};
 use super::holder::{self, Holder, Said};
+use super::revocations::{Revocations, record_issued};
 use super::show::report_written;
 use super::{
-    AUTHORITY, AUTHORITY_DAYS, At, CERTIFICATE, KEY, create, days, read, write, write_key,
+    AUTHORITY, AUTHORITY_DAYS, At, CERTIFICATE, KEY, bundle, create, days, read, read_if_exists,
+    write, write_key,
 };
 
 /// Long enough to forget it; `logctl ca show` remembers.
@@ -73,7 +74,7 @@ pub fn run(context: &Context, options: &Options) -> Result<Exit, Failure> {
         let (names, days) = (&options.name, options.days);
         let issued = issue(&authority, &holder, &folder, names, days, options.force);
         written.extend(issued.is_ok().then(|| folder.join(CERTIFICATE)));
-        note(context, &mut tally, &folder, issued);
+        note(context, &mut tally, &authority, &folder, issued);
     }
     report_written(context, written)?;
     Ok(tally.exit())
@@ -98,8 +99,25 @@ pub fn issue(
     let certificate = authority.issue(holder, &names, &key, days)?;
     create(folder)?;
     write_key(&folder.join(KEY), &key.serialize_pem(), force)?;
-    write(&folder.join(CERTIFICATE), &certificate)?;
-    write(&folder.join(AUTHORITY), &authority.certificate)
+    install(authority, folder, &certificate)
+}
+
+/// Puts a new certificate into its holder's directory.
+fn install(authority: &Authority, folder: &Path, certificate: &str) -> Result<(), Failure> {
+    let path = folder.join(CERTIFICATE);
+    let replaced = read_if_exists(&path)?.unwrap_or_default();
+    record_issued(&authority.folder, &(replaced + certificate))?;
+    write(&path, certificate)?;
+    update_bundle(folder, &authority.certificate)
+}
+
+/// A holder keeps the other CAs that it trusts.
+pub fn update_bundle(folder: &Path, bundle: &str) -> Result<(), Failure> {
+    let path = folder.join(AUTHORITY);
+    write(
+        &path,
+        &bundle::merged(bundle, &read_if_exists(&path)?.unwrap_or_default()),
+    )
 }
 
 pub fn renew(context: &Context, options: &RenewOptions) -> Result<Exit, Failure> {
@@ -120,11 +138,35 @@ pub fn renew(context: &Context, options: &RenewOptions) -> Result<Exit, Failure>
     if folders.is_empty() {
         context.out.note("the CA has not issued any certificates");
     }
-    let mut tally = Tally::default();
+    let (revocations, mut tally) = (Revocations::read(at)?, Tally::default());
+    if revocations.lists.is_empty() {
+        context.out.warn("there was no ca.crl, and the new one revokes nothing; if this CA has revoked certificates, restore the file from a broker");
+    }
+    // A CA from another tool may lack the key usage for signing lists, and can still renew certificates.
+    if let Err(Failure::Told { message, .. }) = revocations.write(at) {
+        context.out.warn(&message);
+    }
     for folder in folders {
-        let renewed = again(&authority, &folder, options.days);
+        let is_revoked = read(&folder.join(CERTIFICATE))
+            .is_ok_and(|certificate| revocations.covers(&certificate));
+        let renewed = match is_revoked {
+            false => again(&authority, &folder, options.days),
+            true if options.names.is_empty() => {
+                context
+                    .out
+                    .note(&format!("{} is revoked, and was skipped", folder.display()));
+                continue;
+            }
+            true => {
+                let failure = Failure::new(
+                    Exit::Failed,
+                    format!("{}: its key is revoked", folder.display()),
+                );
+                Err(failure.hint("`logctl ca issue --force` creates a new key"))
+            }
+        };
         written.extend(renewed.is_ok().then(|| folder.join(CERTIFICATE)));
-        note(context, &mut tally, &folder, renewed);
+        note(context, &mut tally, &authority, &folder, renewed);
     }
     report_written(context, written)?;
     Ok(tally.exit())
@@ -136,19 +178,33 @@ fn again(authority: &Authority, folder: &Path, days: u32) -> Result<(), Failure>
     let said = Said::read(read(&path)?.as_bytes()).map_err(wrong)?;
     let nobody = || wrong("it names neither a broker nor a user".to_owned());
     let holder = said.holder.ok_or_else(nobody)?;
-    let key = KeyPair::from_pem(&read(&folder.join(KEY))?);
-    let key = key.map_err(|error| wrong(format!("its key cannot be used: {error}")))?;
-    let certificate = authority.issue(&holder, &said.names, &key, days)?;
-    write(&path, &certificate)?;
-    write(&folder.join(AUTHORITY), &authority.certificate)
+    let key = authority::read_key(&folder.join(KEY))?;
+    install(
+        authority,
+        folder,
+        &authority.issue(&holder, &said.names, &key, days)?,
+    )
 }
 
-fn note(context: &Context, tally: &mut Tally, folder: &Path, done: Result<(), Failure>) {
+fn note(
+    context: &Context,
+    tally: &mut Tally,
+    authority: &Authority,
+    folder: &Path,
+    done: Result<(), Failure>,
+) {
     match done {
         Ok(()) => {
             context
                 .out
                 .note(&format!("{}/{CERTIFICATE}", folder.display()));
+            let trusted = folder.join(AUTHORITY);
+            if read(&trusted).is_ok_and(|bundle| bundle != authority.certificate) {
+                context.out.note(&format!(
+                    "{} keeps other CAs; remove those that it should not trust",
+                    trusted.display()
+                ));
+            }
             tally.done();
         }
         Err(failure) => tally.failed(context.out.fail(&failure)),

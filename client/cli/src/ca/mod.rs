@@ -1,18 +1,21 @@
-//! `logctl ca`: certificates for a cluster that has no other authority. Its folder has `ca.crt`, `ca.key`, and one
-//! folder for each broker and user: `tls.crt` (with those behind it), `tls.key`, `ca.crt`.
+//! `logctl ca`: certificates for a cluster that has no other authority. Its directory has the files named below, and a
+//! subdirectory for each broker and user with `tls.crt`, `tls.key` and `ca.crt`.
 //!
-//! Promise: no key is overwritten unless `--force` says so, and none can be read by others. Everything is made here;
-//! nobody is asked.
-//!
-//! Not here: what brokers let a certificate do.
+//! No key is overwritten unless `--force` or a rotation says so, and none can be read by others. Only `check`, `revoke` and
+//! `rotate` contact the cluster, and they change nothing there.
 
 mod authority;
+mod bundle;
+mod check;
 mod holder;
 mod issue;
+mod revocations;
+mod revoke;
+mod rotate;
 mod show;
 
 use std::fs::{self, OpenOptions};
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -22,13 +25,19 @@ use holder::Holder;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 
-pub use show::days_left;
+use revocations::Revocations;
 
 /// The files' names, which the library and brokers know too.
 pub const AUTHORITY: &str = "ca.crt";
 const AUTHORITY_KEY: &str = "ca.key";
 pub const CERTIFICATE: &str = "tls.crt";
 pub const KEY: &str = "tls.key";
+const REVOCATION_LIST: &str = "ca.crl";
+/// Every certificate that was issued.
+const ISSUED: &str = "issued.crt";
+/// During a rotation, the key of the new CA until it issues certificates, and from then on that of the old one.
+const NEXT_KEY: &str = "next.key";
+const PREVIOUS_KEY: &str = "previous.key";
 
 /// How long an authority may issue certificates.
 const AUTHORITY_DAYS: u32 = 3650;
@@ -43,6 +52,18 @@ pub enum Action {
     Renew(issue::RenewOptions),
     /// List certificates with their names and expiry dates
     Show(At),
+    /// Revoke certificates, by adding them to the revocation list DIR/ca.crl
+    Revoke(revoke::Options),
+    /// Replace the CA without downtime, in three steps
+    Rotate(rotate::Options),
+    /// Check that every broker has loaded the CA's current files; exits with 6 if not
+    Check(check::Options),
+}
+
+impl Action {
+    pub fn asks_a_cluster(&self) -> bool {
+        matches!(self, Self::Revoke(_) | Self::Rotate(_) | Self::Check(_))
+    }
 }
 
 /// Which authority.
@@ -70,12 +91,15 @@ fn days() -> clap::builder::RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(1..=36_500)
 }
 
-pub fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
+pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
     match action {
         Action::Init(options) => init(context, &options),
         Action::Issue(options) => issue::run(context, &options),
         Action::Renew(options) => issue::renew(context, &options),
         Action::Show(at) => show::run(context, &at.folder),
+        Action::Revoke(options) => revoke::run(context, options).await,
+        Action::Rotate(options) => rotate::run(context, options).await,
+        Action::Check(options) => check::run(context, options).await,
     }
 }
 
@@ -93,9 +117,24 @@ fn init(context: &Context, options: &InitOptions) -> Result<Exit, Failure> {
 
 fn found(folder: &Path, days: u32, force: bool) -> Result<(), Failure> {
     create(folder)?;
-    let (certificate, key) = Authority::create(days)?;
-    write_key(&folder.join(AUTHORITY_KEY), &key, force)?;
-    write(&folder.join(AUTHORITY), &certificate)
+    let list = folder.join(REVOCATION_LIST);
+    if !force && list.exists() && !folder.join(AUTHORITY_KEY).exists() {
+        let failure = Failure::new(
+            Exit::Failed,
+            format!("{} belongs to an existing CA", list.display()),
+        );
+        return Err(failure.hint("put its ca.key back, or pass --force to replace the CA"));
+    }
+    let key = authority::key()?;
+    write_key(&folder.join(AUTHORITY_KEY), &key.serialize_pem(), force)?;
+    write(&folder.join(AUTHORITY), &Authority::create(&key, days)?)?;
+    for path in [REVOCATION_LIST, ISSUED, NEXT_KEY, PREVIOUS_KEY].map(|name| folder.join(name)) {
+        if path.exists() {
+            fs::remove_file(&path)
+                .map_err(|error| Failure::io(&path.display().to_string(), &error))?;
+        }
+    }
+    Revocations::read(folder)?.write(folder)
 }
 
 /// A new authority, with certificates of brokers that are all reached at `hosts`, and of one user. Replaces what is there.
@@ -109,7 +148,8 @@ pub fn for_cluster(
     let authority = Authority::open(folder)?;
     let issue = |holder: &Holder, names: &[String]| {
         let at = folder.join(holder.name());
-        issue::issue(&authority, holder, &at, names, issue::DAYS, true)
+        issue::issue(&authority, holder, &at, names, issue::DAYS, true)?;
+        write(&at.join(AUTHORITY), &authority.certificate)
     };
     for broker in brokers {
         issue(&Holder::Broker(broker.clone()), hosts)?;
@@ -132,6 +172,15 @@ fn create(folder: &Path) -> Result<(), Failure> {
 pub fn read(path: &Path) -> Result<String, Failure> {
     let text = fs::read_to_string(path);
     text.map_err(|error| Failure::io(&path.display().to_string(), &error))
+}
+
+fn read_if_exists(path: &Path) -> Result<Option<String>, Failure> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        text => text
+            .map(Some)
+            .map_err(|error| Failure::io(&path.display().to_string(), &error)),
+    }
 }
 
 /// Nobody else may read it, from the first byte on.

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use jiff::Timestamp;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table};
@@ -11,9 +10,9 @@ use serde::Serialize;
 use super::authority::Authority;
 use super::holder::{Holder, Said};
 use super::issue::folders;
-use super::{AUTHORITY, CERTIFICATE, read};
-
-const DAY_SECONDS: i64 = 24 * 60 * 60;
+use super::revocations::Revocations;
+use super::{AUTHORITY, CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, read};
+use crate::expiry::{date, days_left};
 
 #[derive(Debug, Serialize)]
 struct Issued {
@@ -25,6 +24,8 @@ struct Issued {
     /// Below nothing when it has expired.
     days_left: i64,
     file: PathBuf,
+    /// `revoked`, or for the other CA of a rotation `next` or `previous`.
+    status: Option<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -33,16 +34,22 @@ struct List(Vec<Issued>);
 
 impl Shown for List {
     fn table(&self) -> String {
-        let mut table = Table::new(&["NAME", "KIND", "NAMES", "VALID UNTIL", ">DAYS LEFT"]);
+        let mut table = Table::new(&[
+            "NAME",
+            "KIND",
+            "NAMES",
+            "VALID UNTIL",
+            ">DAYS LEFT",
+            "STATUS",
+        ]);
         for issued in &self.0 {
-            let until = Timestamp::from_millisecond(issued.valid_until_ms);
-            let until = until.map(|until| until.strftime("%Y-%m-%d").to_string());
             table.row([
                 issued.name.clone(),
                 issued.kind.to_owned(),
                 issued.names.join(","),
-                until.unwrap_or_default(),
+                date(issued.valid_until_ms),
                 issued.days_left.to_string(),
+                issued.status.unwrap_or_default().to_owned(),
             ]);
         }
         table.render()
@@ -52,8 +59,30 @@ impl Shown for List {
 pub fn run(context: &Context, at: &Path) -> Result<Exit, Failure> {
     let hint = "create a certificate authority with `logctl ca init`";
     let mut shown = vec![of(at.join(AUTHORITY)).map_err(|failure| failure.hint(hint))?];
+    for (key_file, status) in [(NEXT_KEY, "next"), (PREVIOUS_KEY, "previous")] {
+        if let Some(other) = Authority::open_other(at, key_file)? {
+            shown.push(Issued {
+                status: Some(status),
+                ..describe(at.join(AUTHORITY), &other.own_block)?
+            });
+        }
+    }
+    // The directory may be a copy without the CA's key.
+    let revocations = match Authority::open(at) {
+        Ok(_) => Some(Revocations::read(at)?),
+        Err(_) => None,
+    };
     for folder in folders(at)? {
-        shown.push(of(folder.join(CERTIFICATE))?);
+        let file = folder.join(CERTIFICATE);
+        let text = read(&file)?;
+        let status = revocations
+            .as_ref()
+            .is_some_and(|all| all.covers(&text))
+            .then_some("revoked");
+        shown.push(Issued {
+            status,
+            ..describe(file, &text)?
+        });
     }
     context.out.show(&List(shown))?;
     Ok(Exit::Done)
@@ -65,19 +94,6 @@ pub fn report_written(context: &Context, files: Vec<PathBuf>) -> Result<(), Fail
     context.out.show_json(&certificates?)
 }
 
-/// For how many days a certificate is still valid.
-pub fn days_left(expiration: i64) -> i64 {
-    days(expiration - Timestamp::now().as_second())
-}
-
-/// The last hour counts as a day, and so does the first without.
-fn days(seconds: i64) -> i64 {
-    match seconds {
-        ..=0 => seconds.div_euclid(DAY_SECONDS),
-        _ => (seconds - 1) / DAY_SECONDS + 1,
-    }
-}
-
 fn of(file: PathBuf) -> Result<Issued, Failure> {
     // A CA's file may begin with other CAs.
     let folder = file.parent().filter(|_| file.ends_with(AUTHORITY));
@@ -85,6 +101,10 @@ fn of(file: PathBuf) -> Result<Issued, Failure> {
         Some(authority) => authority.own_block,
         None => read(&file)?,
     };
+    describe(file, &text)
+}
+
+fn describe(file: PathBuf, text: &str) -> Result<Issued, Failure> {
     let said = Said::read(text.as_bytes());
     let said = said.map_err(|why| {
         let message = format!("{}: {why}", file.display());
@@ -105,17 +125,6 @@ fn of(file: PathBuf) -> Result<Issued, Failure> {
         valid_until_ms: said.until.saturating_mul(1000),
         days_left,
         file,
+        status: None,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn days_are_above_nothing_while_a_certificate_is_valid() {
-        let hour = 60 * 60;
-        assert_eq!([1, hour, 24 * hour, 25 * hour].map(days), [1, 1, 1, 2]);
-        assert_eq!([-1, -hour, -25 * hour].map(days), [-1, -1, -2]);
-    }
 }

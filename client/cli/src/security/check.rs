@@ -15,8 +15,9 @@ use logd_client_core::error::{RequestError, TlsError};
 use logd_proto::rpc::internal::admin as api;
 use serde::Serialize;
 
+use super::certificates::certificate_problems;
 use super::probe;
-use crate::ca::days_left;
+use crate::expiry::days_left;
 
 /// From here on somebody should renew a certificate. Brokers' alert begins then too.
 const SOON_DAYS: i64 = 30;
@@ -150,6 +151,12 @@ pub(super) async fn run(
     for broker in told.brokers {
         for port in broker.ports {
             let mut wrong = open(&port, &broker.acls);
+            let sets = broker.certificates.iter().flat_map(|all| &all.sets);
+            let own_sets = sets.filter(|set| match set.listener.as_str() {
+                "" => port.kind == "rpc",
+                listener => port.kind == "kafka" && port.name == listener,
+            });
+            wrong.extend(own_sets.flat_map(certificate_problems));
             let reached = port.kind != "admin" || !is_local(&port.address);
             let (tls, anonymous) = match &listener_ca {
                 Some(own) if is_issued_by(context, own, &port).await => (Some(own), Some(own)),

@@ -4,6 +4,7 @@
 //!
 //! Not here: what closes a cluster (`logctl cluster config`, [`crate::acl`], [`crate::user`]).
 
+mod certificates;
 mod check;
 mod clients;
 mod denied;
@@ -18,6 +19,7 @@ use logd_proto::rpc::internal::admin as api;
 
 use crate::operator::{Operator, Rpc};
 
+pub use certificates::certificate_problems;
 pub use logd_client_tools::display::shell_word as shell_quoted;
 
 #[derive(Debug, Subcommand)]
@@ -27,6 +29,12 @@ pub enum Action {
         /// CA certificates for Kafka listeners whose own certificate is not from a CA in --tls
         #[arg(long, value_name = "FILE")]
         listener_ca: Option<PathBuf>,
+    },
+    /// List each broker's certificates, trusted CAs and revocation lists; exits with 6 if a broker cannot use its files
+    Certificates {
+        /// Also list the certificates that clients have presented since the brokers started
+        #[arg(long)]
+        clients: bool,
     },
     /// List clients that connect without TLS or without authentication
     Clients {
@@ -38,15 +46,18 @@ pub enum Action {
     Denied,
 }
 
+/// Asks one broker for the reports of all.
+pub async fn describe(operator: &mut Operator) -> Result<api::DescribeSecurityResponse, Failure> {
+    let request = api::DescribeSecurityRequest { here: false };
+    Ok(operator
+        .ask("security", |mut client| async move {
+            client.describe_security(request).await
+        })
+        .await?)
+}
+
 pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
-    let mut operator = Operator::new(context, rpc);
-    let asked = operator.ask("security", |mut client| async move {
-        let here = false;
-        client
-            .describe_security(api::DescribeSecurityRequest { here })
-            .await
-    });
-    let told = asked.await?;
+    let told = describe(&mut Operator::new(context, rpc)).await?;
     if !told.silent.is_empty() {
         let silent = logctl_common::output::joined(&told.silent);
         context
@@ -55,6 +66,7 @@ pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Fa
     }
     match action {
         Action::Check { listener_ca } => check::run(context, told, listener_ca.as_deref()).await,
+        Action::Certificates { clients } => certificates::run(context, &told, clients),
         Action::Clients { all } => clients::run(context, told, all),
         Action::Denied => denied::run(context, told),
     }
