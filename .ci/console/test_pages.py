@@ -9,7 +9,7 @@ import subprocess
 import time
 import urllib.parse
 
-from console.deployment import TOOLS, Deployment, parser, run_tests, selected
+from console.deployment import PASSWORD, TOOLS, Deployment, parser, run_tests, selected
 from console.sample import BINARY, FIRST_ORDER_MS, HOSTILE, HOSTILE_SHOWN, MARKUP, ORDERS, shop
 from console.tabs import Chromium, chromium, number
 from harness.broker import Logd
@@ -30,6 +30,9 @@ PAGES = {
     "denials": "/security/denials", "tree": "/tree?path=/shop", "node": "/tree?path=/shop/config", "locks": "/locks", "lock": "/locks?name=nightly-report",
     "buckets": "/buckets", "bucket": "/buckets/invoices", "consumers": "/topics/orders/consumers", "add-partitions": "/topics/orders/add-partitions",
     "delete-group": f"/groups/delete?{ID}", "avro-record": "/topics/oddities/records/0/5",
+    "certificates": "/security/certificates", "create-user": "/security/users/create", "new-acl": "/security/acls/new",
+    "delete-user": f"/security/users/delete?{urllib.parse.urlencode({'name': MARKUP})}",
+    "add-acl": "/security/acls/add?principal=User:ann&permission=allow&operation=read&kind=group&name=a*&host=*",
 }
 
 
@@ -92,8 +95,8 @@ def anonymous_visitors_get_only_the_login_page(setup):
 
 def a_reader_sees_only_what_its_acls_allow(setup):
     with setup.tab("reader") as tab:
-        for path in ("/", "/brokers", "/security", "/security/acls", "/security/quotas", "/security/keys", "/groups?id=shipping", f"/transactions?{ID}",
-                     "/transactions", "/tree?path=/shop", "/locks", "/buckets", "/buckets/invoices"):
+        for path in ("/", "/brokers", "/security", "/security/acls", "/security/quotas", "/security/keys", "/security/certificates",
+                     "/groups?id=shipping", f"/transactions?{ID}", "/transactions", "/tree?path=/shop", "/locks", "/buckets", "/buckets/invoices"):
             assert "permission" in tab.open(path).text("#notices"), f"{path}: {tab.text()}"
         assert [row["Topic"] for row in tab.open("/topics").table("Topics")] == ["orders", "payments"]
         assert len(tab.open("/topics/orders/records").table("Records")) == 50 and not tab.has("link", "Produce record")
@@ -115,10 +118,63 @@ def a_reader_changes_nothing(setup):
         assert not tab.open("/topics/orders").has("link", "Add partitions") and not tab.open("/groups?id=archive").has("link", "Delete group")
         tab.open("/topics/orders/add-partitions").submit("Add partitions", 403)
         tab.open("/groups/delete?id=archive").submit("Delete group", 403)
+        tab.open("/security/users/create").submit("Create user", 403, name="mine", password="x", repeated="x")
+        tab.open("/security/acls/add?principal=User:reader&permission=allow&operation=all&kind=cluster&host=*").submit("Add ACL", 403)
     with setup.tab() as tab:
         denials = [(row["Principal"], row["Operation"], row["Name"]) for row in tab.open("/security/denials").table("Denials")]
         assert ("User:reader", "delete", "orders") in denials, denials
     assert len(setup.cluster.records("orders")) == ORDERS and committed(setup.cluster, "archive") == [5, 5, 5]
+
+
+def a_new_user_sees_only_the_topic_that_was_granted(setup):
+    cluster = setup.cluster
+    with setup.tab() as tab:
+        tab.open("/security").click("Create user")
+        tab.submit("Create user", 400, name="carol", password=PASSWORD, repeated="another")
+        assert PASSWORD not in tab.page.content()
+        tab.submit("Create user", password=PASSWORD, repeated=PASSWORD)
+        tab.open("/security/users/create").submit("Create user", 400, name="carol", password="x", repeated="x")
+        tab.open("/security/acls").click("Add ACL")
+        tab.submit("Review", 400, principal="carol", name="payments")
+        tab.submit("Review", principal="User:carol")
+        assert not cluster.json("acl", "list", "--principal", "User:carol")
+        tab.submit("Add ACL")
+        with setup.tab("carol") as own:
+            assert [row["Topic"] for row in own.open("/topics").table("Topics")] == ["payments"]
+            assert own.open("/topics/payments/records").table("Records")
+            assert "permission" in own.open("/topics/orders/records", 403).text()
+            assert not own.open("/groups").table("Consumer groups")
+            for path in ("/", "/brokers", "/security", "/security/acls", "/security/certificates", "/tree?path=/shop", "/buckets"):
+                assert "permission" in own.open(path).text("#notices") and "orders" not in own.text(), path
+        tab.open("/security/acls?q=carol").click("Delete")
+        tab.submit("Delete ACL")
+        tab.open("/security").click("Change password of carol")
+        tab.submit("Change password", confirmation="carol", password="another", repeated="another")
+        tab.click("Delete carol")
+        tab.submit("Delete user", 400, confirmation="karol")
+        tab.submit("Delete user", confirmation="carol")
+    until(DEADLINE, "carol is gone", lambda: "carol" not in cluster.logctl("user", "list") + cluster.logctl("acl", "list"))
+    audited = [line for line in cluster.brokers[0].log_text().splitlines() if "logd:console" in line and " changed " in line and "carol" in line]
+    assert all("User:operator" in line for line in audited) and len(audited) >= 5, audited
+
+
+def an_administrator_cannot_lock_itself_out(setup):
+    setup.cluster.add_user("keeper", "--operation", "alter", "--on-cluster")
+    with setup.tab("keeper") as tab:
+        tab.open("/security/users/delete?name=keeper").submit("Delete user", 409, confirmation="keeper")
+        for action, principal, permission in (("delete", "User:keeper", "allow"), ("add", "User:*", "deny")):
+            acl = {"principal": principal, "permission": permission, "operation": "alter", "kind": "cluster", "host": "*"}
+            tab.open(f"/security/acls/{action}?{urllib.parse.urlencode(acl)}", 409)
+            assert not tab.page.locator("main form button").count()
+            token = tab.page.locator("main [name=csrf]").get_attribute("value")
+            assert tab.page.request.post(f"{tab.root}/security/acls/{action}", form=acl | {"csrf": token}).status == 409
+        certificates = tab.open("/security/certificates").table("Certificates")
+        assert [row["Role"] for row in certificates] == ["broker"] * 3 + ["trusted CA"] * 3 and number(certificates[0]["Days left"]) == 364, certificates
+    with setup.tab() as tab:
+        tab.open("/security/acls?q=keeper").click("Delete")
+        setup.cluster.shell(tab.command() + " --yes")
+        tab.open("/security/users/delete?name=keeper").submit("Delete user", confirmation="keeper")
+    until(DEADLINE, "the ACL is gone", lambda: not setup.cluster.json("acl", "list", "--principal", "User:keeper"))
 
 
 def a_form_needs_its_token(setup):
@@ -373,7 +429,7 @@ def users_acls_and_quotas_agree_with_logctl(setup):
     cluster.logctl("quota", "set", "--of-client", MARKUP, "--produce", "2MiB")
     with setup.tab() as tab:
         assert len(tab.open("/security").table("Users")) == len(cluster.json("user", "list"))
-        acls = [tuple(row.values()) for row in tab.open("/security/acls").table("ACLs")]
+        acls = [tuple(cell for column, cell in row.items() if column != "Actions") for row in tab.open("/security/acls").table("ACLs")]
         assert acls and sorted(acls) == sorted(tuple(acl.values()) for acl in cluster.json("acl", "list"))
         quota = {"User": "–", "Client id": MARKUP, "Produce": "2.00 MiB/s", "Consume": "not set"}
         tab.until("the quota is listed", lambda: [row.items() >= quota.items() for row in tab.open("/security/quotas").table("Quotas")] == [True])
@@ -474,10 +530,11 @@ EVERYWHERE = [every_page_is_accessible_and_has_a_command, a_form_needs_its_token
               a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed, configs_are_explained, charts_are_in_utc,
               a_topic_lists_its_consumers_until_they_are_deleted, an_avro_record_is_found_and_shown]
 SECURED = [anonymous_visitors_get_only_the_login_page, a_reader_sees_only_what_its_acls_allow, a_reader_changes_nothing,
+           a_new_user_sees_only_the_topic_that_was_granted, an_administrator_cannot_lock_itself_out,
            users_acls_and_quotas_agree_with_logctl, a_deleted_users_live_tail_ends, the_console_works_behind_a_proxy_with_a_path_prefix]
 CORE = [every_page_is_accessible_and_has_a_command, anonymous_visitors_get_only_the_login_page, a_reader_changes_nothing, odd_records_stay_text,
         records_are_paged_in_both_directions, groups_agree_with_logctl, a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed,
-        a_topic_lists_its_consumers_until_they_are_deleted, an_avro_record_is_found_and_shown]
+        a_topic_lists_its_consumers_until_they_are_deleted, an_avro_record_is_found_and_shown, a_new_user_sees_only_the_topic_that_was_granted]
 
 
 def main():

@@ -2,7 +2,7 @@
 
 use crate::history::Totals;
 use futures_util::future::BoxFuture;
-use logd_client_core::{ClientBuilder, Operation, ResourceKind, coordination};
+use logd_client_core::{Acl, ClientBuilder, Operation, ResourceKind, coordination};
 use logd_proto::rpc::internal::{admin, backup, mirror};
 use logd_proto::rpc::s3;
 use serde::Serialize;
@@ -45,6 +45,9 @@ pub trait Gateway: Send + Sync + 'static {
 
     /// Whether the ACLs allow an operation. Leaves no line in the audit log.
     fn permits(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool;
+
+    /// Whether adding this ACL, or deleting it, would take Describe or Alter on the cluster from the principal.
+    fn would_lose_administration(&self, acl: &Acl, is_added: bool) -> bool;
 
     /// Checks for Describe on the cluster, which every answer of [`Backend`] needs. A denial is audited under `api`.
     fn authorize_describe(&self, api: &'static str) -> Result<(), BackendError>;

@@ -8,7 +8,7 @@ use crate::state::ConsoleState;
 use axum::extract::FromRequestParts;
 use http::StatusCode;
 use http::request::Parts;
-use logd_client_core::{Client, Operation, ResourceKind, coordination};
+use logd_client_core::{Acl, Client, Operation, ResourceKind, coordination};
 use logd_proto::rpc::internal::{admin, backup, mirror};
 use logd_proto::rpc::s3;
 use logd_schemas::Registry;
@@ -90,6 +90,13 @@ impl Viewer {
     /// For hiding what would be refused. The broker still authorizes every request.
     pub fn permits(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
         self.connections.gateway.permits(operation, kind, name)
+    }
+
+    /// Whether adding this ACL, or deleting it, would keep the viewer from managing users and ACLs.
+    pub fn would_lose_administration(&self, acl: &Acl, is_added: bool) -> bool {
+        self.connections
+            .gateway
+            .would_lose_administration(acl, is_added)
     }
 
     pub async fn cluster(&self) -> Answer<admin::DescribeClusterResponse> {

@@ -1,7 +1,9 @@
 //! A viewer of the console, and the cluster as that viewer may use it.
 
 use crate::{Account, BackendError, Gateway, ObjectPage, ObjectQuery, Reply};
-use logd_base::access::{Asker, Kind, Operation, Principal, Resource};
+use logd_base::access::{
+    Acl, Asker, Kind, Operation, Pattern, Permission, Principal, Resource, Rules,
+};
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::{ClientCertificates, Config};
 use logd_base::login::PasswordVerifier;
@@ -180,6 +182,57 @@ impl Gateway for ConsoleGateway {
         };
         let authorizer = &self.account.parts.authorizer;
         authorizer.permits(asker, operation, resource)
+    }
+
+    /// Decides by the rules even while they are not enforced, because they may be later.
+    fn would_lose_administration(&self, acl: &logd_client_core::Acl, is_added: bool) -> bool {
+        let (Some(Kind::Cluster), Some(operation)) = (
+            Kind::from_code(acl.kind as i8),
+            Operation::from_code(acl.operation as i8),
+        ) else {
+            return false;
+        };
+        let changed = Acl {
+            kind: Kind::Cluster,
+            name: acl.name.clone(),
+            pattern: if acl.is_prefix {
+                Pattern::Prefixed
+            } else {
+                Pattern::Literal
+            },
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+            operation,
+            permission: if acl.allowed {
+                Permission::Allow
+            } else {
+                Permission::Deny
+            },
+        };
+        let parts = &self.account.parts;
+        let (view, settings) = (parts.cluster.view(), parts.settings.snapshot());
+        let mut after = Rules::clone(&view.acls);
+        match is_added {
+            true => after.insert(changed),
+            false => after.remove(&changed),
+        };
+        let asker = Asker {
+            principal: &self.account.principal,
+            host: self.address.ip(),
+        };
+        let allows = |rules: &Rules, operation| {
+            rules
+                .decide(
+                    &settings.config.auth.policy,
+                    asker,
+                    operation,
+                    Resource::CLUSTER,
+                )
+                .allowed
+        };
+        [Operation::Describe, Operation::Alter]
+            .into_iter()
+            .any(|operation| allows(&view.acls, operation) && !allows(&after, operation))
     }
 
     fn authorize_describe(&self, api: &'static str) -> Result<(), BackendError> {

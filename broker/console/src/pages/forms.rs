@@ -19,6 +19,15 @@ impl FormError {
         let status = StatusCode::BAD_REQUEST;
         FormError { status, message }
     }
+
+    /// The change would end the viewer's own administration of the cluster.
+    pub fn lockout(why: &str) -> FormError {
+        let message = format!("{why} Ask another administrator, so that the cluster keeps one.");
+        FormError {
+            status: StatusCode::CONFLICT,
+            message,
+        }
+    }
 }
 
 impl From<AdminError> for FormError {

@@ -1,4 +1,8 @@
-//! Users, ACLs, denied requests, quotas and S3 access keys.
+//! The lists of users, ACLs, denied requests, quotas and S3 access keys.
+
+mod acls;
+mod certificates;
+mod users;
 
 use axum::Router;
 use axum::response::Response;
@@ -16,6 +20,25 @@ pub(super) fn routes() -> Router {
     Router::new()
         .route("/security", get(users))
         .route("/security/acls", get(acls))
+        .route(
+            "/security/users/create",
+            get(users::create_form).post(users::create),
+        )
+        .route(
+            "/security/users/password",
+            get(users::password_form).post(users::change_password),
+        )
+        .route(
+            "/security/users/delete",
+            get(users::delete_form).post(users::delete),
+        )
+        .route("/security/acls/new", get(acls::new_form))
+        .route("/security/acls/add", get(acls::confirm_add).post(acls::add))
+        .route(
+            "/security/acls/delete",
+            get(acls::confirm_delete).post(acls::delete),
+        )
+        .route("/security/certificates", get(certificates::list))
         .route("/security/denials", get(denials))
         .route("/security/quotas", get(quotas))
         .route("/security/keys", get(access_keys))
@@ -33,8 +56,25 @@ fn show<T: Serialize>(
         view, notices, list,
         command => Command::new(command),
         has_access_keys => viewer.features().buckets,
+        may_alter => viewer.permits(Operation::Alter, ResourceKind::Cluster, "kafka-cluster"),
     };
     render::page(viewer, "security.html", context)
+}
+
+/// Confirms the change from which a form has redirected.
+fn notices_after(query: &ListQuery) -> Notices {
+    let notices = Notices::default();
+    match query.get("done") {
+        Some("user-created") => {
+            notices.success("The user was created. Add ACLs to let it do something.")
+        }
+        Some("password-changed") => notices.success("The password was changed."),
+        Some("user-deleted") => notices.success("The user was deleted. Its ACLs remain."),
+        Some("acl-added") => notices.success("The ACL was added."),
+        Some("acl-deleted") => notices.success("The ACL was deleted."),
+        _ => {}
+    }
+    notices
 }
 
 #[derive(Debug, Serialize)]
@@ -45,7 +85,7 @@ struct UserRow {
 
 async fn users(viewer: Viewer, query: ListQuery) -> Response {
     const COLUMNS: &[Column<UserRow>] = &[("name", |row| row.name.as_str().into())];
-    let (admin, notices) = (viewer.client().admin(), Notices::default());
+    let (admin, notices) = (viewer.client().admin(), notices_after(&query));
     let list = notices.load("the users", admin.users()).await.map(|users| {
         let rows = users.into_iter().map(|user| UserRow {
             name: user.name,
@@ -64,11 +104,12 @@ struct AclRow {
     kind: &'static str,
     pattern: String,
     host: String,
+    form: acls::AclForm,
 }
 
 impl AclRow {
     fn new(acl: Acl) -> AclRow {
-        let pattern = acl.pattern();
+        let (pattern, form) = (acl.pattern(), (&acl).into());
         // The ACLs of the tree and of buckets are stored as those of topics such as `bucket:photos`.
         let (kind, pattern) = match (acl.kind, pattern.split_once(':')) {
             (ResourceKind::Topic, Some(("tree", path))) => ("tree", path),
@@ -82,6 +123,7 @@ impl AclRow {
             kind,
             pattern: pattern.to_owned(),
             host: acl.host,
+            form,
         }
     }
 }
@@ -95,7 +137,7 @@ async fn acls(viewer: Viewer, query: ListQuery) -> Response {
         ("pattern", |row| row.pattern.as_str().into()),
         ("host", |row| row.host.as_str().into()),
     ];
-    let (admin, notices) = (viewer.client().admin(), Notices::default());
+    let (admin, notices) = (viewer.client().admin(), notices_after(&query));
     let load = async {
         match admin.acls().await {
             Err(error) if error.kafka_code() == Some(ErrorCode::SecurityDisabled) => {

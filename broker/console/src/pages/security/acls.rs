@@ -1,0 +1,222 @@
+//! Adding and deleting an ACL. A GET shows the ACL for confirmation, and a POST of the same fields applies it.
+//!
+//! No change may take the viewer's own administration of the cluster away, so one administrator always remains.
+
+use axum::Form;
+use axum::extract::Query;
+use axum::response::Response;
+use logd_client_core::{Acl, Operation, ResourceKind};
+use serde::{Deserialize, Serialize};
+
+use crate::Viewer;
+use crate::format::Command;
+use crate::pages::forms::{FormError, form_page};
+use crate::render::{self, values};
+
+/// The kinds that the form offers, with the option of `logctl acl allow` and that of `acl delete`.
+const KINDS: [(ResourceKind, &str, &str); 4] = [
+    (ResourceKind::Topic, "--topic", "--topic"),
+    (ResourceKind::Group, "--on-group", "--group"),
+    (
+        ResourceKind::TransactionalId,
+        "--on-transactional-id",
+        "--transactional-id",
+    ),
+    (ResourceKind::Cluster, "--on-cluster", "--on-cluster"),
+];
+
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(super) struct AclForm {
+    principal: String,
+    permission: String,
+    operation: String,
+    kind: String,
+    name: String,
+    host: String,
+    /// `literal` or `prefixed` for an existing ACL, whose name may end in a star. Otherwise a trailing star means a prefix.
+    pattern: String,
+}
+
+impl From<&Acl> for AclForm {
+    fn from(acl: &Acl) -> Self {
+        Self {
+            principal: acl.principal.clone(),
+            permission: if acl.allowed { "allow" } else { "deny" }.to_owned(),
+            operation: acl.operation.name().to_owned(),
+            kind: acl.kind.name().to_owned(),
+            name: acl.name.clone(),
+            host: acl.host.clone(),
+            pattern: if acl.is_prefix { "prefixed" } else { "literal" }.to_owned(),
+        }
+    }
+}
+
+impl AclForm {
+    fn parse(&self) -> Result<Acl, FormError> {
+        let unknown =
+            |what: &str, text: &str| FormError::invalid(format!("{text:?} is not {what}."));
+        let operation = Operation::ALL
+            .iter()
+            .find(|known| known.name() == self.operation);
+        let operation = *operation.ok_or_else(|| unknown("an operation", &self.operation))?;
+        let kind = ResourceKind::ALL
+            .iter()
+            .find(|known| known.name() == self.kind);
+        let kind = *kind.ok_or_else(|| unknown("a kind of resource", &self.kind))?;
+        let mut acl = Acl::allow(self.principal.trim(), operation, kind, self.name.trim())
+            .from_host(self.host.trim());
+        if !self.pattern.is_empty() {
+            (acl.principal, acl.name, acl.is_prefix) = (
+                self.principal.clone(),
+                self.name.clone(),
+                self.pattern == "prefixed",
+            );
+        }
+        if !acl.principal.contains(':') {
+            return Err(unknown(
+                "a principal; write User:NAME, or User:* for everybody",
+                &acl.principal,
+            ));
+        }
+        if acl.name.is_empty() {
+            return Err(FormError::invalid(
+                "Enter the resource's name, or * for all.".into(),
+            ));
+        }
+        match self.permission.as_str() {
+            "allow" => Ok(acl),
+            "deny" => Ok(acl.denied()),
+            other => Err(unknown("allow or deny", other)),
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    Add,
+    Delete,
+}
+
+fn command(action: Action, acl: &Acl) -> Command {
+    let Some(&(_, when_added, when_deleted)) = KINDS.iter().find(|(kind, ..)| *kind == acl.kind)
+    else {
+        return Command::new("acl list").option("--principal", &acl.principal);
+    };
+    let (command, resource) = match (action, acl.allowed) {
+        (Action::Add, true) => (Command::new("acl allow").arg(&acl.principal), when_added),
+        (Action::Add, false) => (Command::new("acl deny").arg(&acl.principal), when_added),
+        (Action::Delete, allowed) => {
+            let command = Command::new("acl delete")
+                .option("--principal", &acl.principal)
+                .flag("--exact");
+            (
+                command.option("--permission", if allowed { "allow" } else { "deny" }),
+                when_deleted,
+            )
+        }
+    };
+    let command = command
+        .option("--operation", acl.operation.name())
+        .option("--host", &acl.host);
+    match acl.kind {
+        ResourceKind::Cluster => command.flag(resource),
+        _ => command.option(resource, acl.pattern()),
+    }
+}
+
+fn check_lockout(viewer: &Viewer, action: Action, acl: &Acl) -> Result<(), FormError> {
+    match viewer.would_lose_administration(acl, action == Action::Add) {
+        true => Err(FormError::lockout(
+            "You could no longer manage users and ACLs after this change.",
+        )),
+        false => Ok(()),
+    }
+}
+
+fn edit_page(viewer: &Viewer, form: &AclForm, error: Option<FormError>) -> Response {
+    let operations: Vec<_> = Operation::ALL
+        .iter()
+        .map(|operation| [operation.name(); 2])
+        .collect();
+    let kinds = KINDS.map(|(kind, ..)| [kind.name(); 2]);
+    let command = Command::new("acl allow").flag("--help");
+    form_page(
+        viewer,
+        "acl_form.html",
+        error,
+        values! { form, operations, kinds, command },
+    )
+}
+
+/// `error` is that of an attempt to apply the change.
+fn confirmation_page(
+    viewer: &Viewer,
+    action: Action,
+    form: &AclForm,
+    error: Option<FormError>,
+) -> Response {
+    let acl = match form.parse() {
+        Ok(acl) => acl,
+        Err(error) => return edit_page(viewer, form, Some(error)),
+    };
+    let lockout = check_lockout(viewer, action, &acl).err();
+    let context = values! { action, form => AclForm::from(&acl), is_refused => lockout.is_some(), command => command(action, &acl) };
+    form_page(viewer, "acl_confirm.html", error.or(lockout), context)
+}
+
+async fn submit(viewer: &Viewer, action: Action, form: &AclForm) -> Response {
+    let applied = async {
+        let (acl, admin) = (form.parse()?, viewer.client().admin());
+        check_lockout(viewer, action, &acl)?;
+        match action {
+            Action::Add => admin.create_acls(&[acl]).await?,
+            Action::Delete if admin.acls().await?.contains(&acl) => {
+                admin.delete_acls(&[acl]).await?
+            }
+            Action::Delete => return Err(FormError::invalid("There is no such ACL.".into())),
+        }
+        Ok(())
+    };
+    match (applied.await, action) {
+        (Ok(()), Action::Add) => render::redirect(viewer, "/security/acls?done=acl-added"),
+        (Ok(()), Action::Delete) => render::redirect(viewer, "/security/acls?done=acl-deleted"),
+        (Err(error), _) => confirmation_page(viewer, action, form, Some(error)),
+    }
+}
+
+pub(super) async fn new_form(viewer: Viewer, Query(form): Query<AclForm>) -> Response {
+    edit_page(&viewer, &form, None)
+}
+
+pub(super) async fn confirm_add(viewer: Viewer, Query(form): Query<AclForm>) -> Response {
+    confirmation_page(&viewer, Action::Add, &form, None)
+}
+
+pub(super) async fn confirm_delete(viewer: Viewer, Query(form): Query<AclForm>) -> Response {
+    confirmation_page(&viewer, Action::Delete, &form, None)
+}
+
+pub(super) async fn add(viewer: Viewer, Form(form): Form<AclForm>) -> Response {
+    submit(&viewer, Action::Add, &form).await
+}
+
+pub(super) async fn delete(viewer: Viewer, Form(form): Form<AclForm>) -> Response {
+    submit(&viewer, Action::Delete, &form).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_existing_acl_returns_from_its_form_unchanged() {
+        let prefixed = Acl::allow("User:ann ", Operation::Read, ResourceKind::Group, "a*").denied();
+        let mut literal = prefixed.clone();
+        (literal.name, literal.is_prefix) = ("a*".into(), false);
+        for acl in [prefixed, literal] {
+            assert_eq!(AclForm::from(&acl).parse().unwrap(), acl);
+        }
+    }
+}
