@@ -19,13 +19,13 @@ from harness.namespaces import enter_private_network
 from harness.report import Report
 from helm import control_plane
 
-from stages import manual_guides, manual_inline, manual_pages, manual_production
+from stages import manual_guides, manual_inline, manual_pages, manual_production, manual_runbooks
 from stages.manual_pages import HOSTS, PLACEHOLDERS, three_brokers
 from stages.manual_shell import Shell, commands_of
 
 DOCS = driver.ROOT / "docs"
 GUIDES = manual_guides.SCENARIOS | manual_production.SCENARIOS
-SCENARIOS = manual_pages.SCENARIOS | GUIDES
+SCENARIOS = manual_pages.SCENARIOS | manual_runbooks.SCENARIOS | GUIDES
 # The shell stays as PID 1, to reap the brokers of `logctl dev`; when it exits, the kernel kills whatever is left.
 NAMESPACE_SETUP = """
 set -e
@@ -55,7 +55,6 @@ def install_programs(directory: Path, tools: Path, only_servers: bool) -> None:
         "kafka-configs.sh": f'exec {shlex.join(java(tools))} kafka.admin.ConfigCommand "$@"',
         "control-plane": f'PYTHONPATH="{driver.CI}" exec "{sys.executable}" -B -m helm.control_plane "$@"',
         "kubectl": f'case " $* " in *" exec "*) exec control-plane "$@" ;; esac\nexec "{kubernetes}/bin/kubectl" "$@"',
-        "scp": 'exec /usr/bin/scp -F ssh_config "$@"',
         # systemctl must run in systemd's namespaces.
         "sudo": 'at=/proc/$(cat /run/systemd-parent.pid)/ns\nexec nsenter --mount=$at/mnt --pid=$at/pid_for_children --wd=. "$@"',
     }
@@ -113,7 +112,7 @@ def main() -> None:
     for program in (Path(options.logd), options.logctl):
         (programs / program.name).symlink_to(program)
     if pages.keys() - manual_guides.SCENARIOS.keys():
-        install_programs(programs, tools, only_servers=pages.keys() <= GUIDES.keys())
+        install_programs(programs, tools, only_servers=pages.keys() <= {*GUIDES, *manual_runbooks.SCENARIOS})
     (options.scratch / "hosts").write_text(HOSTS)
     report = Report()
     with report.test("manual/inline commands"):

@@ -5,7 +5,6 @@ A scenario prepares those, and handles the commands that keep running or should 
 
 import json
 import re
-import shutil
 from collections.abc import Callable
 from pathlib import Path
 
@@ -101,14 +100,6 @@ def open_transaction(topic: str) -> None:
     assert producer.flush(DEADLINE) == 0, "the transaction's record was not acknowledged"
 
 
-def ssh_server(shell: Shell) -> None:
-    """The client starts the server on a pipe, with a new key for both."""
-    key = Path("ssh-key").resolve()
-    shell.run(f"ssh-keygen -q -t ed25519 -P '' -f {key}; mkdir /run/sshd; id sshd || useradd --system sshd; usermod -p '*' root")
-    Path("sshd_config").write_text(f"HostKey {key}\nAuthorizedKeysFile {key}.pub\nStrictModes no\nSubsystem sftp internal-sftp\n")
-    Path("ssh_config").write_text(f"ProxyCommand sshd -i -f sshd_config\nIdentityFile {key}\nUserKnownHostsFile known_hosts\nStrictHostKeyChecking no\n")
-
-
 def kubernetes(shell: Shell) -> Server:
     cluster = shell.serve("control-plane")
     shell.wait("test -e kubernetes/ready")
@@ -127,18 +118,15 @@ def alerts(shell: Shell) -> None:
     three_brokers(shell, "--zookeeper --s3")
     verify = shell.take("debug verify")
     shell.run(f"logctl dev down\n{verify}\nlogctl dev up")
-    shell.run(f"{CERTIFICATES}; {BILLING}; . .logd/s3.env; logctl bucket create demo; logctl tree ls /")
+    shell.run(f"{BILLING}; . .logd/s3.env; logctl bucket create demo; logctl tree ls /")
     open_transaction("orders")
     shell.run(HEALTHY)
-    ssh_server(shell)
-    shell.run("mkdir /etc/logd/tls; cp -r $(dirname $(realpath ../bin/amtool))/../share/prometheus /usr/share")
+    shell.run("cp -r $(dirname $(realpath ../bin/amtool))/../share/prometheus /usr/share")
     Path("alertmanager.yml").write_text("{route: {receiver: nobody}, receivers: [{name: nobody}]}")
     shell.serve("prometheus-alertmanager --config.file alertmanager.yml --storage.path silences --cluster.listen-address= --web.listen-address 127.0.0.9:9093")
     shell.wait("curl -sf http://127.0.0.9:9093/-/ready")
     shell.placeholders["ALERTMANAGER"] = "127.0.0.9"
     shell.run(shell.take("--watch"), shows="orders", interrupt=True)
-    shell.finish()
-    shell.run("diff -r pki/kafka-1 /etc/logd/tls")
 
 
 @scenario
@@ -156,7 +144,7 @@ def backups(shell: Shell) -> None:
     shell.run(f"echo value | logctl produce orders -p 2 -k key -H name=value; {dump} >original")
     on_each_broker("verify", "tar")
     shell.run("logctl topic delete orders")
-    on_each_broker("mv", "mkdir", "tar")
+    on_each_broker("mkdir", "find", "tar")
     shell.run(f"{dump} | cmp original")
     shell.run_until("logctl apply")
     shell.run("logctl dev down --volumes; logctl dev up -n 3")
@@ -393,7 +381,7 @@ def operating(shell: Shell) -> None:
         machine(shell, number, line.replace("/var/lib/logd", f"data-{number}"))
     wait_ready(shell, 1, 2, 3)
     shell.run(f"{HEALTHY}; {ORDERS}; {HEALTHY}")
-    shell.run_until("node list")
+    shell.run_until("rebalance plan")
     add_machine(shell, 4)
     shell.run(HEALTHY)
     shell.run_until("plan --by load")
@@ -408,10 +396,7 @@ def operating(shell: Shell) -> None:
 
 @scenario
 def replacing_a_broker(shell: Shell) -> None:
-    three_machines(shell)[2].kill()
-    shutil.rmtree("data-3")
-    machine(shell, 3, shell.take("logd --config"))
-    shell.run_until("node list")
+    three_machines(shell)
     add_machine(shell, 4)
     shell.run("logctl partition move orders/0 --to 2,3,4 --watch")
     add_machine(shell, 5)
@@ -445,13 +430,9 @@ def sizing(shell: Shell) -> None:
 
 @scenario
 def upgrading(shell: Shell) -> None:
-    old = three_machines(shell)[2].process
-    assert old
+    three_machines(shell)
     features = shell.run("logctl cluster info -o json")
-    shell.placeholders |= {"PID": str(old.pid), "LEVEL": str(json.loads(features)["feature_level"])}
-    start = shell.take("logd --config")
-    assert old.wait(DEADLINE) == 0, "the broker did not stop gracefully"
-    machine(shell, 3, start)
+    shell.placeholders["LEVEL"] = str(json.loads(features)["feature_level"])
 
 
 @scenario

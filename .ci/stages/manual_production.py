@@ -3,6 +3,7 @@
 The page's shell is the workstation. It reaches the hosts by SSH as a user with sudo, over a bridge in its private network.
 """
 
+import contextlib
 import json
 import os
 import platform
@@ -10,7 +11,7 @@ import runpy
 import subprocess
 import time
 import tomllib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from harness import driver
@@ -34,9 +35,9 @@ def write(path: str, text: str) -> None:
     Path(path).write_text(text)
 
 
-def create_network(shell: Shell) -> None:
+def create_network(shell: Shell, addresses: dict[str, str]) -> None:
     shell.run(f"ip link add hosts up type bridge; ip address add {WORKSTATION}/24 dev hosts")
-    names = {"localhost": "127.0.0.1", BUCKET_HOST: WORKSTATION} | HOSTS
+    names = {"localhost": "127.0.0.1", BUCKET_HOST: WORKSTATION} | addresses
     for path in ("/etc/hosts", "host-files/etc/hosts"):
         write(path, "".join(f"{address} {name}\n" for name, address in names.items()))
 
@@ -94,15 +95,14 @@ def ssh_entry(name: str, host: Server) -> str:
     return f"Host {name}\nProxyCommand {enter} {Path('../bin/sshd').resolve()} -i\n"
 
 
-def start_hosts(shell: Shell, hosts: dict[str, Server]) -> None:
-    for name, address in HOSTS.items():
+def start_hosts(shell: Shell, addresses: dict[str, str], hosts: dict[str, Server]) -> None:
+    for name, address in addresses.items():
         hosts[name] = shell.serve(f"{driver.CI}/stages/manual-host {name} {address}")
     for host in hosts.values():
         assert host.process
         shell.wait(f"test -S /proc/{host.process.pid}/root/run/systemd/private")
     login = f"User ops\nIdentityFile {Path.cwd()}/host-files/etc/ssh/key\nUserKnownHostsFile /dev/null\nStrictHostKeyChecking no\nLogLevel ERROR\n"
-    for path in ("ssh_config", "/etc/ssh/ssh_config"):
-        write(path, login + "".join(ssh_entry(name, host) for name, host in hosts.items()))
+    write("/etc/ssh/ssh_config", login + "".join(ssh_entry(name, host) for name, host in hosts.items()))
     shell.run("""
         ssh monitor 'id prometheus || sudo useradd --system --user-group prometheus'
         ssh monitor 'sudo install -d -o prometheus /var/lib/prometheus && sudo tee /etc/systemd/system/prometheus.service >/dev/null' \\
@@ -110,24 +110,33 @@ def start_hosts(shell: Shell, hosts: dict[str, Server]) -> None:
     """)
 
 
-def production(shell: Shell) -> None:
-    create_network(shell)
+@contextlib.contextmanager
+def production_cluster(shell: Shell, addresses: dict[str, str]) -> Iterator[None]:
+    """Runs the guide, and keeps its hosts running."""
+    create_network(shell, addresses)
     create_bucket(shell)
     build_package()
     prepare_host_files(shell)
     shell.run(f"cp -r {driver.ROOT}/grafana .")
     write("logd.toml", shell.example("seeds ="))
+    write("push", shell.example("--transform"))
     write("prometheus.yml", shell.example("scrape_configs"))
     hosts: dict[str, Server] = {}
     try:
-        start_hosts(shell, hosts)
+        start_hosts(shell, addresses, hosts)
         shell.run_until("node list")
         shell.wait("logctl node list | grep -v learner | grep -c ' yes ' | grep -x 3")
         shell.run_until("promtool query")
         shell.wait("curl -sf http://monitor:9090/api/v1/query -d 'query=sum(up)==3' | grep value")
         shell.finish()
+        yield
     finally:
         stop_all(list(hosts.values()))
+
+
+def production(shell: Shell) -> None:
+    with production_cluster(shell, HOSTS):
+        pass
 
 
 SCENARIOS: dict[str, Callable[[Shell], None]] = {"production.md": production}
