@@ -16,11 +16,13 @@ from pathlib import Path
 
 from harness import driver
 from harness.process import stop_all
+from harness.report import DEADLINE
 
 from stages.manual_shell import Server, Shell
 
 WORKSTATION = "10.0.0.1"
 HOSTS = {"kafka-1": "10.0.0.11", "kafka-2": "10.0.0.12", "kafka-3": "10.0.0.13", "monitor": "10.0.0.20"}
+BROKER_LOG = "/var/log/logd.log"
 BUCKET_HOST = "s3.example.com"
 BUCKET_CONFIG = """
 kafka = { addr = "127.0.0.1:9092", advertise = "127.0.0.1:9092" }
@@ -103,6 +105,10 @@ def start_hosts(shell: Shell, addresses: dict[str, str], hosts: dict[str, Server
         shell.wait(f"test -S /proc/{host.process.pid}/root/run/systemd/private")
     login = f"User ops\nIdentityFile {Path.cwd()}/host-files/etc/ssh/key\nUserKnownHostsFile /dev/null\nStrictHostKeyChecking no\nLogLevel ERROR\n"
     write("/etc/ssh/ssh_config", login + "".join(ssh_entry(name, host) for name, host in hosts.items()))
+    # The hosts have no journal.
+    write("log.conf", f"[Service]\nStandardOutput=append:{BROKER_LOG}\n")
+    for name in hosts:
+        shell.run(f"ssh {name} sudo install -D -m 644 /dev/stdin /etc/systemd/system/logd.service.d/log.conf <log.conf")
     shell.run("""
         ssh monitor 'id prometheus || sudo useradd --system --user-group prometheus'
         ssh monitor 'sudo install -d -o prometheus /var/lib/prometheus && sudo tee /etc/systemd/system/prometheus.service >/dev/null' \\
@@ -130,6 +136,11 @@ def production_cluster(shell: Shell, addresses: dict[str, str]) -> Iterator[None
         shell.wait("curl -sf http://monitor:9090/api/v1/query -d 'query=sum(up)==3' | grep value")
         shell.finish()
         yield
+    except AssertionError:
+        for name in hosts:
+            with open(f"{name}.log", "w") as log:
+                subprocess.run(["ssh", name, "sudo", "cat", BROKER_LOG], stdout=log, stderr=log, timeout=DEADLINE, check=False)
+        raise
     finally:
         stop_all(list(hosts.values()))
 
