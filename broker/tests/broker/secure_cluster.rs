@@ -367,3 +367,53 @@ async fn stricter_settings_end_open_connections_and_those_that_have_sent_nothing
     assert!(!is_served(&mut silent).await);
     assert!(is_served(&mut certified).await);
 }
+
+#[tokio::test]
+async fn a_broker_on_a_new_disk_joins_through_a_seed_that_is_not_the_controller() {
+    let (pki, places) = (
+        Pki::new(),
+        [free_addresses(), free_addresses(), free_addresses()],
+    );
+    let mut brokers = closed(&pki, &places).await;
+    let admin = operator(&pki.user(ADMIN), places[0][2]).await;
+    let followers = async || {
+        let cluster = admin
+            .clone()
+            .describe_cluster(DescribeClusterRequest {})
+            .await
+            .ok()?
+            .into_inner();
+        let security = admin
+            .clone()
+            .describe_security(DescribeSecurityRequest::default())
+            .await
+            .ok()?
+            .into_inner();
+        let is_settled = security
+            .brokers
+            .iter()
+            .all(|broker| !broker.identity.is_empty())
+            && admin
+                .clone()
+                .health(HealthRequest::default())
+                .await
+                .ok()?
+                .into_inner()
+                .metadata_voters_missing
+                == 0;
+        let controller = cluster
+            .brokers
+            .iter()
+            .find(|broker| Some(broker.node_id) == cluster.controller)?;
+        let others = (0..3).filter(|index| places[*index][2].to_string() != controller.rpc_address);
+        is_settled.then(|| others.collect::<Vec<usize>>())
+    };
+    let followers = until_seen("all brokers vote and are bound", followers, Option::is_some)
+        .await
+        .expect("followers");
+    let (replaced, seed) = (followers[0], followers[1]);
+    brokers[replaced].kill();
+    brokers[replaced].respawn_at(places[replaced], &seeds(&places[seed..=seed]));
+    brokers[replaced].kill();
+    brokers[replaced].restart_wiped();
+}

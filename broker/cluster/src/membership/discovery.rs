@@ -15,6 +15,7 @@ use crate::lineage::{Lineage, MetadataSuperseded};
 use crate::metadata::command::{Refusal, UNASSIGNED};
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::machine::{METADATA_LOG, Outgrown};
+use logd_base::config::start::TlsMode;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::admin;
 use logd_proto::rpc::v1::{self as rpc, IdentifyRequest, JoinRequest};
@@ -303,6 +304,26 @@ pub(crate) async fn identify(
     })
 }
 
+/// The controller's inter-broker address, if the broker at `seed` knows it.
+async fn controller_address(seed: &str, connector: &Connector) -> Option<String> {
+    let described = async {
+        let mut client = admin::admin_client::AdminClient::new(connector.open(seed).await.ok()?);
+        client
+            .describe_cluster(admin::DescribeClusterRequest {})
+            .await
+            .ok()
+    };
+    let cluster = tokio::time::timeout(JOIN_TIMEOUT, described)
+        .await
+        .ok()??
+        .into_inner();
+    let controller = cluster
+        .brokers
+        .into_iter()
+        .find(|broker| Some(broker.node_id) == cluster.controller);
+    controller.map(|broker| broker.rpc_address)
+}
+
 pub(super) enum JoinFailure {
     Refused(String),
     Retriable(String),
@@ -315,6 +336,12 @@ pub(super) async fn join(
 ) -> Result<(MembershipFile, u64), JoinFailure> {
     let retriable = |e: logd_replication::peers::RpcError| JoinFailure::Retriable(e.to_string());
     let connector = context.peers.connector();
+    // The controller replaces a broker's disk only for that broker's own certificate, which a seed cannot pass on.
+    let controller = match context.settings.snapshot().config.rpc.tls {
+        TlsMode::Off => None,
+        _ => controller_address(address, connector).await,
+    };
+    let address = controller.as_deref().unwrap_or(address);
     if spec.witness {
         // An older build would ignore the role in the request, and assign partitions to this broker.
         let seed = identify(address, connector, Some(context.identity.to_wire())).await;
