@@ -211,7 +211,6 @@ const KNOWN_CYCLES: &[(&str, usize)] = &[
     ("broker/replication/src/peers", 3),
     ("broker/replication/src/raft", 2),
     ("client/cli/src/ca", 2),
-    ("client/cli/src/ca", 2),
     ("client/cli/src/cli", 2),
     ("client/cli/src/dev", 2),
     ("client/cli/src/discovery", 2),

@@ -19,8 +19,12 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use super::bundle;
+use super::files::{AUTHORITY, AUTHORITY_KEY, read};
 use super::holder::Holder;
-use super::{AUTHORITY, AUTHORITY_DAYS, AUTHORITY_KEY, bundle, read};
+
+/// How long an authority may issue certificates.
+pub const AUTHORITY_DAYS: u32 = 3650;
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 

@@ -14,8 +14,9 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::authority::Authority;
+use super::files::{CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, read};
 use super::revocations::Revocations;
-use super::{At, CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, bundle, issue, read};
+use super::{At, bundle, issue};
 use crate::operator::{Operator, Rpc};
 use crate::security;
 

@@ -10,14 +10,12 @@ use logctl_common::context::Context;
 use logctl_common::credentials::USER;
 use logctl_common::failure::{Exit, Failure, Tally};
 
-use super::authority::{self, Authority};
+use super::authority::{self, AUTHORITY_DAYS, Authority};
+use super::files::{AUTHORITY, CERTIFICATE, KEY, create, read, read_if_exists, write, write_key};
 use super::holder::{self, Holder, Said};
 use super::revocations::{Revocations, record_issued};
 use super::show::report_written;
-use super::{
-    AUTHORITY, AUTHORITY_DAYS, At, CERTIFICATE, KEY, bundle, create, days, read, read_if_exists,
-    write, write_key,
-};
+use super::{At, bundle, days};
 
 /// Long enough to forget it; `logctl ca show` remembers.
 pub const DAYS: u32 = 365;

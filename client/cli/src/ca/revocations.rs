@@ -12,7 +12,8 @@ use logd_proto::pem;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::authority::Authority;
-use super::{ISSUED, NEXT_KEY, PREVIOUS_KEY, REVOCATION_LIST, bundle, read_if_exists, write};
+use super::bundle;
+use super::files::{ISSUED, NEXT_KEY, PREVIOUS_KEY, REVOCATION_LIST, read_if_exists, write};
 
 pub struct Revocations {
     /// Those that the directory's own CAs have revoked.

@@ -11,9 +11,10 @@ use logd_crypto::trusted_issuer;
 use logd_proto::pem;
 use serde::Serialize;
 
+use super::files::{CERTIFICATE, ISSUED, REVOCATION_LIST, read, read_if_exists};
 use super::holder::{Holder, Said};
 use super::revocations::Revocations;
-use super::{At, CERTIFICATE, ISSUED, REVOCATION_LIST, bundle, read, read_if_exists};
+use super::{At, bundle};
 use crate::operator::{Operator, Rpc};
 use crate::security;
 

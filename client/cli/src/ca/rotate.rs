@@ -11,14 +11,15 @@ use logctl_common::failure::{Exit, Failure};
 use logd_crypto::trusted_issuer;
 use logd_proto::pem;
 
-use super::authority::{self, Authority};
+use super::authority::{self, AUTHORITY_DAYS, Authority};
 use super::check::{self, Stage};
+use super::files::{
+    AUTHORITY, AUTHORITY_KEY, CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, read, read_if_exists, write,
+    write_key,
+};
 use super::holder::Said;
 use super::revocations::Revocations;
-use super::{
-    AUTHORITY, AUTHORITY_DAYS, AUTHORITY_KEY, At, CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, bundle,
-    issue, read, read_if_exists, show, write, write_key,
-};
+use super::{At, bundle, issue, show};
 use crate::operator::Rpc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

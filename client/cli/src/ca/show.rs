@@ -8,10 +8,10 @@ use logctl_common::output::{Shown, Table};
 use serde::Serialize;
 
 use super::authority::Authority;
+use super::files::{AUTHORITY, CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, read};
 use super::holder::{Holder, Said};
 use super::issue::folders;
 use super::revocations::Revocations;
-use super::{AUTHORITY, CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, read};
 use crate::expiry::{date, days_left};
 
 #[derive(Debug, Serialize)]

@@ -1,0 +1,87 @@
+//! The files of a CA's directory, and how they are read and written.
+
+use std::fs::{self, OpenOptions};
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use logctl_common::failure::{Exit, Failure};
+
+/// The files' names, which the library and brokers know too.
+pub const AUTHORITY: &str = "ca.crt";
+pub const AUTHORITY_KEY: &str = "ca.key";
+pub const CERTIFICATE: &str = "tls.crt";
+pub const KEY: &str = "tls.key";
+pub const REVOCATION_LIST: &str = "ca.crl";
+/// Every certificate that was issued.
+pub const ISSUED: &str = "issued.crt";
+/// During a rotation, the key of the new CA until it issues certificates, and from then on that of the old one.
+pub const NEXT_KEY: &str = "next.key";
+pub const PREVIOUS_KEY: &str = "previous.key";
+
+pub fn create(folder: &Path) -> Result<(), Failure> {
+    let created = fs::create_dir_all(folder);
+    created.map_err(|error| Failure::io(&folder.display().to_string(), &error))
+}
+
+pub fn read(path: &Path) -> Result<String, Failure> {
+    let text = fs::read_to_string(path);
+    text.map_err(|error| Failure::io(&path.display().to_string(), &error))
+}
+
+pub fn read_if_exists(path: &Path) -> Result<Option<String>, Failure> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        text => text
+            .map(Some)
+            .map_err(|error| Failure::io(&path.display().to_string(), &error)),
+    }
+}
+
+/// Nobody else may read it, from the first byte on.
+pub fn write_key(path: &Path, key: &str, force: bool) -> Result<(), Failure> {
+    let name = path.display().to_string();
+    if path.exists() {
+        if !force {
+            let message = format!("{name} already exists");
+            let hint = "use `logctl ca renew` to keep the key, or --force to replace it";
+            return Err(Failure::new(Exit::Failed, message).hint(hint));
+        }
+        fs::remove_file(path).map_err(|error| Failure::io(&name, &error))?;
+    }
+    let file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path);
+    let written = file.and_then(|mut file| file.write_all(key.as_bytes()));
+    written.map_err(|error| Failure::io(&name, &error))
+}
+
+/// Whoever reads it meanwhile sees the old one or the new one.
+pub fn write(path: &Path, certificate: &str) -> Result<(), Failure> {
+    let new = path.with_extension("new");
+    let written = fs::write(&new, certificate).and_then(|()| fs::rename(&new, path));
+    written.map_err(|error| Failure::io(&path.display().to_string(), &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_key_is_nobody_elses_and_is_not_overwritten() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(KEY);
+        write_key(&path, "one", false).unwrap();
+        assert_eq!(
+            fs::metadata(&path).unwrap().permissions().mode() & 0o777,
+            0o600
+        );
+        assert!(write_key(&path, "two", false).is_err());
+        assert_eq!(read(&path).unwrap(), "one");
+        write_key(&path, "two", true).unwrap();
+        assert_eq!(read(&path).unwrap(), "two");
+    }
+}
