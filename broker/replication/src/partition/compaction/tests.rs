@@ -35,6 +35,13 @@ fn open(fs: &SimFs) -> Result<(Disk, Log), String> {
         checkpoint_every: Duration::from_secs(3_600),
         ..disk_options()
     };
+    // The maintenance thread of a disk that was dropped in the middle of its round releases the lock.
+    let begun = std::time::Instant::now();
+    while matches!(shared.is_locked(Path::new("/data/LOCK")), Ok(true))
+        && begun.elapsed() < Duration::from_secs(60)
+    {
+        std::thread::sleep(Duration::from_millis(1));
+    }
     let disk =
         Disk::open(shared, Path::new("/data"), options, &|_| {}).map_err(|e| e.to_string())?;
     let options = LogOptions {
