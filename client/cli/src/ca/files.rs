@@ -54,14 +54,21 @@ pub fn write_key(path: &Path, key: &str, force: bool) -> Result<(), Failure> {
         .create_new(true)
         .mode(0o600)
         .open(path);
-    let written = file.and_then(|mut file| file.write_all(key.as_bytes()));
+    let written = file.and_then(|mut file| {
+        file.write_all(key.as_bytes())
+            .and_then(|()| file.sync_all())
+    });
     written.map_err(|error| Failure::io(&name, &error))
 }
 
-/// Whoever reads it meanwhile sees the old one or the new one.
+/// Replaces the file atomically and durably: an empty `ca.crl` after a power cut would forget revocations.
 pub fn write(path: &Path, certificate: &str) -> Result<(), Failure> {
     let new = path.with_extension("new");
-    let written = fs::write(&new, certificate).and_then(|()| fs::rename(&new, path));
+    let directory = path.parent().filter(|parent| *parent != Path::new(""));
+    let written = fs::write(&new, certificate)
+        .and_then(|()| fs::File::open(&new)?.sync_all())
+        .and_then(|()| fs::rename(&new, path))
+        .and_then(|()| fs::File::open(directory.unwrap_or(Path::new(".")))?.sync_all());
     written.map_err(|error| Failure::io(&path.display().to_string(), &error))
 }
 
