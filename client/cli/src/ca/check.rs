@@ -60,9 +60,9 @@ impl Stage {
     }
 }
 
-/// What the directory holds.
+/// The contents of the CA directory, which brokers must have loaded.
 #[derive(Debug)]
-struct Expected {
+struct AuthorityState {
     stage: Stage,
     /// The CA that issues certificates.
     current: CertificateInfo,
@@ -132,7 +132,7 @@ impl Shown for Report {
     }
 }
 
-impl Expected {
+impl AuthorityState {
     fn read(folder: &Path) -> Result<Self, Failure> {
         let (current, revocations) = (Authority::open(folder)?, Revocations::read(folder)?);
         let bundled = bundle::certificates(&current.certificate);
@@ -343,7 +343,10 @@ impl BrokerRow {
 
 pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let (folder, deadline) = (&options.at.folder, Instant::now() + context.timeout());
-    let (expected, mut operator) = (Expected::read(folder)?, Operator::new(context, options.rpc));
+    let (expected, mut operator) = (
+        AuthorityState::read(folder)?,
+        Operator::new(context, options.rpc),
+    );
     let report = loop {
         let report = expected.compare(&security::describe(&mut operator).await?);
         if report.passed || !options.wait || Instant::now() >= deadline {
@@ -375,7 +378,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
 
 /// Shows the report if it does not pass.
 pub async fn require_safe(context: &Context, rpc: Rpc, folder: &Path) -> Result<(), Failure> {
-    let report = Expected::read(folder)?
+    let report = AuthorityState::read(folder)?
         .compare(&security::describe(&mut Operator::new(context, rpc)).await?);
     if report.passed {
         return Ok(());
@@ -433,7 +436,7 @@ mod tests {
             brokers: vec![broker(on_old), broker(on_new.into())],
             silent: vec![3],
         };
-        let expected = Expected {
+        let expected = AuthorityState {
             stage: Stage::Switched,
             own: vec![old.clone(), new.clone()],
             current: new,

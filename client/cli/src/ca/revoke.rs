@@ -40,7 +40,7 @@ pub struct Options {
 }
 
 #[derive(Debug, Serialize)]
-struct Revoked {
+struct RevokedCertificate {
     name: String,
     key_id: String,
     valid_until_ms: i64,
@@ -52,7 +52,7 @@ struct Revoked {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct List(Vec<Revoked>);
+struct List(Vec<RevokedCertificate>);
 
 impl Shown for List {
     fn table(&self) -> String {
@@ -95,12 +95,12 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
 }
 
 /// The brokers' and users' certificates in a PEM text.
-fn holders_in(text: &str) -> Vec<Revoked> {
+fn holders_in(text: &str) -> Vec<RevokedCertificate> {
     let all = bundle::certificates(text)
         .into_iter()
         .filter_map(|(info, section)| {
             let holder = Said::read(section.as_bytes()).ok()?.holder?;
-            Some(Revoked {
+            Some(RevokedCertificate {
                 name: holder.name().to_owned(),
                 key_id: info.key_id,
                 valid_until_ms: info.not_after.saturating_mul(1_000),
@@ -116,7 +116,7 @@ fn issued_to(
     name: &str,
     only_superseded: bool,
     revocations: &Revocations,
-) -> Result<Vec<Revoked>, Failure> {
+) -> Result<Vec<RevokedCertificate>, Failure> {
     let current =
         holders_in(&read_if_exists(&folder.join(name).join(CERTIFICATE))?.unwrap_or_default());
     let mut all = holders_in(&read_if_exists(&folder.join(ISSUED))?.unwrap_or_default());
@@ -149,7 +149,7 @@ fn issued_to(
     Ok(all)
 }
 
-fn in_file(path: &Path, revocations: &Revocations) -> Result<Revoked, Failure> {
+fn in_file(path: &Path, revocations: &Revocations) -> Result<RevokedCertificate, Failure> {
     let text = read(path)?;
     holders_in(&text)
         .into_iter()
@@ -165,7 +165,7 @@ fn in_file(path: &Path, revocations: &Revocations) -> Result<Revoked, Failure> {
         })
 }
 
-fn is_own(certificate: &Revoked, revocations: &Revocations) -> bool {
+fn is_own(certificate: &RevokedCertificate, revocations: &Revocations) -> bool {
     let own: Vec<_> = revocations
         .signers()
         .iter()
@@ -179,7 +179,7 @@ fn is_own(certificate: &Revoked, revocations: &Revocations) -> bool {
 async fn confirm_for_brokers(
     context: &Context,
     rpc: Rpc,
-    selected: &[Revoked],
+    selected: &[RevokedCertificate],
 ) -> Result<(), Failure> {
     let mut risks = Vec::new();
     match security::describe(&mut Operator::new(context, rpc)).await {
