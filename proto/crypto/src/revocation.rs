@@ -169,7 +169,7 @@ impl RevocationLists {
         has_revoked_path
     }
 
-    /// Whether any list has this certificate or its key, whoever has signed the list. For a certificate whose CA is no longer known.
+    /// Whether any list, from any issuer, has this certificate or its key. This serves certificates whose CA is unknown.
     pub fn mentions(&self, certificate: &CertificateDer<'_>) -> bool {
         X509Certificate::from_der(certificate).is_ok_and(|(_, certificate)| {
             let key = key_serial(certificate.public_key().raw);
