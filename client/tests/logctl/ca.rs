@@ -6,8 +6,9 @@
 )]
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
 use logd_proto::pem;
@@ -20,12 +21,16 @@ use crate::pretender;
 
 /// In that folder, which is also the user's home.
 pub fn run(folder: &Path, line: &[&str]) -> Ended {
+    Ended::of(spawn(folder, line), line)
+}
+
+fn spawn(folder: &Path, line: &[&str]) -> Child {
     let mut command = Command::new(env!("CARGO_BIN_EXE_logctl"));
     command.current_dir(folder).args(line);
     command.env("HOME", folder).env_remove("XDG_CONFIG_HOME");
     command.stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    Ended::of(command.spawn().expect("logctl runs"), line)
+    command.spawn().expect("logctl runs")
 }
 
 /// A broker that has the files of a folder, and lets in who shows a certificate of the same authority.
@@ -193,4 +198,51 @@ fn written_certificates_are_reported_as_json() {
     assert_eq!(partly[0]["name"], "bob");
     let renewed = ca(&["renew", "pki", "--authority"]).code(0).json();
     assert_eq!(renewed, ca(&["show", "pki"]).json());
+}
+
+#[test]
+fn concurrent_commands_keep_each_others_certificates_and_revocations() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let ca = |line: &[&str]| run(folder.path(), &[&["ca"], line].concat());
+    let users: Vec<String> = (0..12).map(|number| format!("user-{number}")).collect();
+    let for_all_at_once = |command: &[&str]| {
+        std::thread::scope(|scope| {
+            for user in &users {
+                scope.spawn(move || {
+                    ca(&[command, &[user.as_str()]].concat()).code(0);
+                });
+            }
+        });
+    };
+    ca(&["init", "pki"]).code(0);
+
+    for_all_at_once(&["issue", "pki", "--user"]);
+    let issued = fs::read(folder.path().join("pki/issued.crt")).expect("a file");
+    assert_eq!(pem::certificates(&issued).expect("PEM").len(), users.len());
+
+    for_all_at_once(&["revoke", "pki"]);
+    for user in &users {
+        ca(&["renew", "pki", user])
+            .code(1)
+            .says("its key is revoked");
+    }
+}
+
+#[test]
+fn a_change_waits_for_the_lock_and_a_listing_does_not() {
+    let folder = tempfile::tempdir().expect("a folder");
+    run(folder.path(), &["ca", "init", "pki"]).code(0);
+    let lock = fs::File::open(folder.path().join("pki")).expect("the directory");
+    lock.lock().expect("the lock");
+
+    let mut issue = spawn(folder.path(), &["ca", "issue", "pki", "--user", "ann"]);
+    let mut notes = BufReader::new(issue.stderr.take().expect("a pipe")).lines();
+    let first = notes.next().expect("a note").expect("text");
+    assert!(first.contains("waiting for another"), "{first}");
+    run(folder.path(), &["ca", "show", "pki"]).code(0);
+    assert!(!folder.path().join("pki/ann").exists());
+
+    lock.unlock().expect("the lock is released");
+    assert!(issue.wait().expect("logctl ends").success());
+    assert!(folder.path().join("pki/ann/tls.crt").exists());
 }

@@ -1,11 +1,13 @@
 //! The files of a CA's directory, and how they are read and written.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::time::Duration;
 
 use logctl_common::failure::{Exit, Failure};
+use tokio::time::{Instant, sleep};
 
 /// The files' names, which the library and brokers know too.
 pub const AUTHORITY: &str = "ca.crt";
@@ -18,6 +20,40 @@ pub const ISSUED: &str = "issued.crt";
 /// During a rotation, the key of the new CA until it issues certificates, and from then on that of the old one.
 pub const NEXT_KEY: &str = "next.key";
 pub const PREVIOUS_KEY: &str = "previous.key";
+
+/// The lock's holder may be waiting for its user's confirmation.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Keeps other commands from changing the directory until the result is dropped. Without it, concurrent commands would
+/// overwrite each other's entries in `issued.crt` and `ca.crl`. `None` if there is no such directory, or it cannot be locked.
+pub async fn lock(folder: &Path, on_wait: impl FnOnce()) -> Result<Option<File>, Failure> {
+    let name = folder.display().to_string();
+    let directory = match File::open(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        opened => opened.map_err(|error| Failure::io(&name, &error))?,
+    };
+    let deadline = Instant::now() + LOCK_TIMEOUT;
+    let mut on_wait = Some(on_wait);
+    loop {
+        match directory.try_lock() {
+            Ok(()) => return Ok(Some(directory)),
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
+                if let Some(on_wait) = on_wait.take() {
+                    on_wait();
+                }
+                sleep(LOCK_RETRY_INTERVAL).await;
+            }
+            Err(TryLockError::WouldBlock) => {
+                let message = format!("another logctl command is changing {name}");
+                return Err(Failure::new(Exit::Failed, message)
+                    .hint("retry when that command has finished"));
+            }
+            // Some network file systems cannot lock a directory, and an urgent revocation must still work there.
+            Err(TryLockError::Error(_)) => return Ok(None),
+        }
+    }
+}
 
 pub fn create(folder: &Path) -> Result<(), Failure> {
     let created = fs::create_dir_all(folder);
@@ -66,9 +102,9 @@ pub fn write(path: &Path, certificate: &str) -> Result<(), Failure> {
     let new = path.with_extension("new");
     let directory = path.parent().filter(|parent| *parent != Path::new(""));
     let written = fs::write(&new, certificate)
-        .and_then(|()| fs::File::open(&new)?.sync_all())
+        .and_then(|()| File::open(&new)?.sync_all())
         .and_then(|()| fs::rename(&new, path))
-        .and_then(|()| fs::File::open(directory.unwrap_or(Path::new(".")))?.sync_all());
+        .and_then(|()| File::open(directory.unwrap_or(Path::new(".")))?.sync_all());
     written.map_err(|error| Failure::io(&path.display().to_string(), &error))
 }
 
@@ -76,6 +112,16 @@ pub fn write(path: &Path, certificate: &str) -> Result<(), Failure> {
 mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lock_that_stays_held_is_reported() {
+        let folder = tempfile::tempdir().unwrap();
+        let _held = lock(folder.path(), || ()).await.unwrap();
+        let Err(Failure::Told { message, .. }) = lock(folder.path(), || ()).await else {
+            panic!("the directory was locked twice");
+        };
+        assert!(message.starts_with("another logctl command"), "{message}");
+    }
 
     #[test]
     fn a_key_is_nobody_elses_and_is_not_overwritten() {

@@ -24,7 +24,7 @@ pub const DAYS: u32 = 365;
 #[command(group = ArgGroup::new("holder").required(true))]
 pub struct Options {
     #[command(flatten)]
-    at: At,
+    pub(super) at: At,
     /// Issue broker certificates for these advertised host names
     #[arg(long, value_name = "HOST", group = "holder", num_args = 1.., value_parser = holder::host)]
     broker: Vec<String>,
@@ -45,7 +45,7 @@ pub struct Options {
 #[derive(Debug, Args)]
 pub struct RenewOptions {
     #[command(flatten)]
-    at: At,
+    pub(super) at: At,
     /// Brokers or users whose certificates to renew [default: all]
     #[arg(value_name = "NAME")]
     names: Vec<String>,

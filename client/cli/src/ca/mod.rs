@@ -50,6 +50,18 @@ impl Action {
     pub fn asks_a_cluster(&self) -> bool {
         matches!(self, Self::Revoke(_) | Self::Rotate(_) | Self::Check(_))
     }
+
+    /// The directory that the command changes.
+    fn changed_directory(&self) -> Option<&Path> {
+        match self {
+            Self::Init(InitOptions { at, .. })
+            | Self::Issue(issue::Options { at, .. })
+            | Self::Renew(issue::RenewOptions { at, .. })
+            | Self::Revoke(revoke::Options { at, .. })
+            | Self::Rotate(rotate::Options { at, .. }) => Some(&at.folder),
+            Self::Show(_) | Self::Check(_) => None,
+        }
+    }
 }
 
 /// Which authority.
@@ -78,6 +90,18 @@ fn days() -> clap::builder::RangedI64ValueParser<u32> {
 }
 
 pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
+    if let Action::Init(options) = &action {
+        create(&options.at.folder)?;
+    }
+    let on_wait = || {
+        context
+            .out
+            .note("waiting for another logctl command that changes this CA")
+    };
+    let _lock = match action.changed_directory() {
+        Some(folder) => files::lock(folder, on_wait).await?,
+        None => None,
+    };
     match action {
         Action::Init(options) => init(context, &options),
         Action::Issue(options) => issue::run(context, &options),

@@ -22,7 +22,7 @@ use crate::security;
 #[command(group = ArgGroup::new("certificates").required(true).multiple(true))]
 pub struct Options {
     #[command(flatten)]
-    at: At,
+    pub(super) at: At,
     /// Brokers or users; all certificates that were ever issued to them are revoked
     #[arg(value_name = "NAME", group = "certificates")]
     names: Vec<String>,

@@ -35,7 +35,7 @@ enum Step {
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
-    at: At,
+    pub(super) at: At,
     /// The step to take
     step: Step,
     /// Take the step even if `logctl ca check` fails, or the cluster cannot be reached
