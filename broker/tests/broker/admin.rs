@@ -222,8 +222,8 @@ async fn trap_30_what_cannot_be_deleted_is_said_partition_by_partition() {
 
     let find = message!(FindCoordinatorRequest { key: "g".into() });
     ask(&mut socket, &find, 3).await;
-    let own = delete_records(&mut socket, "__consumer_offsets", &[(0, -1)]).await;
-    assert_eq!(own, [(ErrorCode::InvalidTopic.code(), -1)]);
+    let own = delete_records(&mut socket, "__consumer_offsets", &[(0, -1), (999, -1)]).await;
+    assert_eq!(own, [(ErrorCode::InvalidTopic.code(), -1), unknown]);
 }
 
 /// Commits an offset of a group without members, once its coordinator is there.

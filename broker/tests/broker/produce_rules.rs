@@ -97,9 +97,13 @@ async fn the_groups_topic_has_its_shape_whoever_asks_first_and_takes_no_records_
     assert_eq!((topic.error_code, topic.partitions.len()), (0, 3));
     assert!(topic.is_internal);
 
-    let request = produce("__consumer_offsets", -1, 30_000, vec![fresh_batch()]);
+    let request = produce("__consumer_offsets", -1, 30_000, vec![fresh_batch(); 4]);
     let answers = produced(&mut socket, &request).await;
     assert_eq!(answers[0].error_code, ErrorCode::InvalidTopic.code());
+    assert_eq!(
+        answers[3].error_code,
+        ErrorCode::UnknownTopicOrPartition.code()
+    );
 }
 
 #[tokio::test]

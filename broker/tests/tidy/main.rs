@@ -32,6 +32,36 @@ fn only_the_raft_module_uses_openraft() {
     );
 }
 
+/// A lookup of its own could bypass the ACLs, or expose a private topic.
+#[test]
+fn handlers_of_records_find_topics_only_through_the_resolver() {
+    let handlers = [
+        "produce",
+        "fetch",
+        "share/fetch",
+        "list_offsets",
+        "delete_records",
+        "leader_epoch",
+        "producers",
+    ];
+    for handler in handlers {
+        let path = root().join(format!("broker/kafka/src/api/{handler}.rs"));
+        let text = fs::read_to_string(&path).expect("a handler");
+        assert!(
+            text.contains("TopicResolver::new("),
+            "{handler} has no resolver"
+        );
+        for lookup in [
+            ".question(",
+            ".partition_by_name(",
+            ".topic_by_id(",
+            ".internal",
+        ] {
+            assert!(!text.contains(lookup), "{handler} uses {lookup}");
+        }
+    }
+}
+
 #[test]
 fn unsafe_is_confined_to_one_file_and_justified() {
     for (path, text) in all_sources() {

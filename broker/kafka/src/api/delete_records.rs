@@ -1,14 +1,15 @@
 //! DeleteRecords: each partition's leader moves the log's start in the whole group.
 
+use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use super::{Context, Services, errors};
 use futures_util::StreamExt;
-use logd_base::access::{Kind, Operation};
+use logd_cluster::Topic;
 use logd_proto::messages::delete_records_request::DeleteRecordsPartition;
 use logd_proto::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use logd_proto::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
-use logd_proto::{ErrorCode, StrBytes, message};
+use logd_proto::{ErrorCode, message};
 use logd_replication::partition::MirrorPhase;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ const AT_ONCE: usize = 64;
 
 /// Moving a log's start takes a sync here, where Kafka only notes it. So a client's limit of 0
 /// means that nobody should wait for followers, not that nothing should be done.
-const PATIENCE_MIN: Duration = Duration::from_millis(500);
+const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 /// The log's start is not known.
 const NO_OFFSET: i64 = -1;
@@ -29,14 +30,20 @@ pub async fn delete(
     context: Context,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
-    let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let deadline = Instant::now() + patience.max(PATIENCE_MIN);
-    let mut deletable = services.question(&context, Operation::Delete, Kind::Topic);
+    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let deadline = Instant::now() + timeout.max(TIMEOUT_MIN);
+    let mut resolver = TopicResolver::new(&services, &context, TopicAccess::DeleteRecords);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let (name, allowed) = (&topic.name, deletable.check(&topic.name));
+        let view = services.cluster.view();
+        let reference = TopicRef::Name(&topic.name);
+        let resolved = resolver.resolve(&view, reference);
         let each = futures_util::stream::iter(topic.partitions)
-            .map(|wanted| delete_one(&services, name, allowed, wanted, deadline))
+            .map(|requested| {
+                let index = requested.partition_index;
+                let topic = resolved.map_err(|code| reference.partition_error(&view, index, code));
+                delete_one(&services, topic, requested, deadline)
+            })
             .buffered(AT_ONCE);
         let partitions = each.collect().await;
         topics.push(message!(DeleteRecordsTopicResult {
@@ -49,15 +56,11 @@ pub async fn delete(
 
 async fn delete_one(
     services: &Services,
-    topic: &StrBytes,
-    allowed: Result<(), ErrorCode>,
-    wanted: DeleteRecordsPartition,
+    topic: Result<&Topic, ErrorCode>,
+    requested: DeleteRecordsPartition,
     deadline: Instant,
 ) -> DeleteRecordsPartitionResult {
-    let moved = async {
-        allowed?;
-        move_start(services, topic, &wanted).await
-    };
+    let moved = async { move_start(services, topic?, &requested).await };
     let moved = match tokio::time::timeout_at(deadline, moved).await {
         Ok(moved) => moved,
         Err(_) => Err(ErrorCode::RequestTimedOut),
@@ -67,7 +70,7 @@ async fn delete_one(
         Err(code) => (code, NO_OFFSET),
     };
     message!(DeleteRecordsPartitionResult {
-        partition_index: wanted.partition_index,
+        partition_index: requested.partition_index,
         low_watermark,
         error_code: errors::told(code),
     })
@@ -75,14 +78,10 @@ async fn delete_one(
 
 async fn move_start(
     services: &Services,
-    topic: &str,
-    wanted: &DeleteRecordsPartition,
+    topic: &Topic,
+    requested: &DeleteRecordsPartition,
 ) -> Result<i64, ErrorCode> {
-    let partition = services.partition_by_name(topic, wanted.partition_index)?;
-    // Committed offsets go only when they expire, or with DeleteGroups and OffsetDelete.
-    if services.is_internal(&partition.topic_id()) {
-        return Err(ErrorCode::InvalidTopic);
-    }
+    let partition = services.partition_of(topic, requested.partition_index)?;
     // The records would never be mirrored again.
     if matches!(
         partition.mirror().phase(),
@@ -90,6 +89,6 @@ async fn move_start(
     ) {
         return Err(ErrorCode::PolicyViolation);
     }
-    let deleted = partition.delete_records(wanted.offset).await;
+    let deleted = partition.delete_records(requested.offset).await;
     deleted.map_err(|e| errors::delete_records(&e))
 }

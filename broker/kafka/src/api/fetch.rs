@@ -12,10 +12,9 @@ mod sessions;
 pub use cache::CacheLimits;
 pub use sessions::{SessionCounts, Sessions};
 
-use super::permission::Question;
+use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use super::{Context, Services, TopicPartitions, errors, throttle};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use logd_base::access::{Kind, Operation};
 use logd_base::config::live::ReplicaSelector;
 use logd_base::metrics::{self, TopicTraffic};
 use logd_proto::api::served::ApiKey;
@@ -301,30 +300,19 @@ fn respond(
 /// Authorizes the read of a topic, and finds its replicas.
 fn resolve<'a>(
     reader: &Reader<'a>,
-    readable: &mut Question<'_>,
+    resolver: &mut TopicResolver<'_>,
     topic: &Topic,
 ) -> Result<TopicPartitions<'a>, ErrorCode> {
-    let Reader {
-        services, context, ..
-    } = *reader;
+    let services = reader.services;
     if reader.is_follower && !services.are_open() {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     let view = services.cluster.view();
-    let topic = match topic {
-        Topic::Name(name) => {
-            readable.check(name)?;
-            view.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?
-        }
-        Topic::Id(id) => {
-            readable.check_id(id)?;
-            view.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?
-        }
+    let reference = match topic {
+        Topic::Name(name) => TopicRef::Name(name),
+        Topic::Id(id) => TopicRef::Id(id),
     };
-    match services.may_fetch(context, topic) {
-        true => Ok(services.partitions_of(topic)),
-        false => Err(ErrorCode::TopicAuthorizationFailed),
-    }
+    Ok(services.partitions_of(resolver.resolve(&view, reference)?))
 }
 
 impl Pass {
@@ -371,7 +359,7 @@ async fn read_all(
     let Reader {
         services, context, ..
     } = *reader;
-    let mut readable = services.question(context, Operation::Read, Kind::Topic);
+    let mut resolver = TopicResolver::new(services, context, TopicAccess::Fetch);
     let (mut resolved, mut reads) = (None, 0);
     for want in &asked.wanted {
         if let Some((token, found)) = previous.next_if(|(token, _)| *token == want.token)
@@ -384,7 +372,7 @@ async fn read_all(
         reads += 1;
         resolved.take_if(|(topic, _)| *topic != &want.topic);
         let (_, topic) = resolved
-            .get_or_insert_with(|| (&want.topic, resolve(reader, &mut readable, &want.topic)));
+            .get_or_insert_with(|| (&want.topic, resolve(reader, &mut resolver, &want.topic)));
         let index = want.partition.partition;
         let mut response = match topic
             .as_ref()

@@ -1,7 +1,8 @@
 //! OffsetForLeaderEpoch: where an epoch ends, so that a client can tell whether its position was cut off.
 
+use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use super::{Context, Services, errors};
-use logd_base::access::{Kind, Operation};
+use logd_cluster::Topic;
 use logd_proto::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use logd_proto::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
@@ -20,16 +21,16 @@ pub async fn answer(
     context: Context,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let shown = services.question(&context, Operation::Describe, Kind::Topic);
-    let mut shown = shown.or_with_cluster(Operation::ClusterAction);
+    let mut resolver = TopicResolver::new(&services, &context, TopicAccess::OffsetForLeaderEpoch);
     let deadline = Instant::now() + BUCKET_WAIT;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
-        let allowed = shown.check(&topic.topic);
+        let view = services.cluster.view();
+        let resolved = resolver.resolve(&view, TopicRef::Name(&topic.topic));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in &topic.partitions {
-            let found = match allowed {
-                Ok(()) => find(&services, &topic.topic, wanted, deadline).await,
+            let found = match resolved {
+                Ok(topic) => find(&services, topic, wanted, deadline).await,
                 Err(code) => Err(code),
             };
             partitions.push(answered(wanted.partition, found));
@@ -45,11 +46,11 @@ pub async fn answer(
 /// The epoch, and the offset at which it ends.
 async fn find(
     services: &Services,
-    topic: &str,
+    topic: &Topic,
     wanted: &OffsetForLeaderPartition,
     deadline: Instant,
 ) -> Result<(i32, i64), ErrorCode> {
-    let partition = services.partition_by_name(topic, wanted.partition)?;
+    let partition = services.partition_of(topic, wanted.partition)?;
     let current = partition
         .reader()
         .check_epoch(wanted.current_leader_epoch)

@@ -1,10 +1,10 @@
 //! ListOffsets: from a time, or one of Kafka's special times, to an offset.
 
 use super::fetch::READ_COMMITTED;
+use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use super::{Context, Services, errors};
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
-use logd_base::access::{Kind, Operation};
 use logd_proto::messages::list_offsets_request::ListOffsetsPartition;
 use logd_proto::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
@@ -58,24 +58,23 @@ pub async fn answer(
         _ => repeated_partitions(&request),
     };
     let committed_only = request.isolation_level == READ_COMMITTED;
-    let mut shown = services.question(&context, Operation::Describe, Kind::Topic);
+    let mut resolver = TopicResolver::new(&services, &context, TopicAccess::ListOffsets);
     // The results in the request's order, and the positions of those that may have to wait.
     let (mut found, mut slow) = (Vec::new(), Vec::new());
     let view = services.cluster.view();
     let leases = services.cluster.peers.detector().lease_snapshot();
     for topic in &request.topics {
-        let replicas = shown.check(&topic.name).map(|()| {
-            view.topic(&topic.name)
-                .map(|known| services.partitions_of(known))
-        });
+        let replicas = resolver
+            .resolve(&view, TopicRef::Name(&topic.name))
+            .map(|resolved| services.partitions_of(resolved));
         for wanted in &topic.partitions {
             let partition = match &replicas {
-                Err(code) => Err(*code),
-                Ok(_) if twice.contains(&(topic.name.as_str(), wanted.partition_index)) => {
+                Err(code @ ErrorCode::TopicAuthorizationFailed) => Err(*code),
+                _ if twice.contains(&(topic.name.as_str(), wanted.partition_index)) => {
                     Err(ErrorCode::InvalidRequest)
                 }
-                Ok(None) => Err(ErrorCode::UnknownTopicOrPartition),
-                Ok(Some(replicas)) => replicas.get(wanted.partition_index),
+                Err(code) => Err(*code),
+                Ok(replicas) => replicas.get(wanted.partition_index),
             };
             found.push(partition.map(|partition| {
                 end_at_once(partition, wanted, committed_only, &leases).unwrap_or_else(|| {

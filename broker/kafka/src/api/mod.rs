@@ -40,6 +40,7 @@ mod service_ports;
 mod share;
 mod throttle;
 mod topic_partitions;
+mod topic_resolver;
 mod topics;
 mod transactions;
 mod unregister;
@@ -232,13 +233,13 @@ impl Services {
         })
     }
 
-    /// A partition by topic name, as older versions name it.
+    /// A local replica, without an authorization check. Handlers that read or write records use `topic_resolver`.
     fn partition_by_name(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ErrorCode> {
         let state = self.cluster.view();
         let topic = state
             .topic(topic)
             .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        self.partition_of(&topic.id, topic.partitions.len(), index)
+        self.partition_of(topic, index)
     }
 
     /// For a request that names many partitions of a topic.
@@ -251,21 +252,14 @@ impl Services {
         }
     }
 
-    /// Whether only the broker itself writes a topic's records.
-    fn is_internal(&self, topic: &Uuid) -> bool {
-        let state = self.cluster.view();
-        state.topic_by_id(topic).is_some_and(|t| t.internal)
-    }
-
     fn partition_of(
         &self,
-        topic: &Uuid,
-        partitions: usize,
+        topic: &logd_cluster::Topic,
         index: i32,
     ) -> Result<Arc<Partition>, ErrorCode> {
-        check_index(partitions, index)?;
-        let replica = self.partitions.get(topic, index);
-        replica.ok_or_else(|| missing_replica(&self.partitions, topic, index))
+        check_index(topic.partitions.len(), index)?;
+        let replica = self.partitions.get(&topic.id, index);
+        replica.ok_or_else(|| missing_replica(&self.partitions, &topic.id, index))
     }
 }
 

@@ -8,7 +8,7 @@ use super::{Context, Services, errors};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_base::config::start::Acls;
 use logd_network::authorizer::Requester;
-use logd_proto::{ErrorCode, Uuid};
+use logd_proto::ErrorCode;
 use std::collections::BTreeMap;
 
 /// One question about the names of a request. Each name is asked about once, however often the request has it.
@@ -28,11 +28,6 @@ impl Question<'_> {
     pub fn or_with_cluster(mut self, operation: Operation) -> Self {
         self.enough = Some(operation);
         self
-    }
-
-    /// Whether there is nothing to ask.
-    pub fn is_idle(&self) -> bool {
-        self.idle
     }
 
     fn allows(&mut self, name: &str) -> bool {
@@ -62,19 +57,6 @@ impl Question<'_> {
             true => Ok(()),
             false => Err(errors::denied(self.kind)),
         }
-    }
-
-    /// The same for a topic by its id.
-    ///
-    /// # Errors
-    /// As [`Question::check`]. That there is no such id is said first: ids tell nothing, and nobody guesses them.
-    pub fn check_id(&mut self, id: &Uuid) -> Result<(), ErrorCode> {
-        if self.idle {
-            return Ok(());
-        }
-        let view = self.services.cluster.view();
-        let topic = view.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
-        self.check(&topic.name)
     }
 }
 

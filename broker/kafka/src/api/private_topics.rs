@@ -1,7 +1,7 @@
 //! What Kafka's clients may do with a private internal topic: one whose records a service protects with permissions of
 //! its own, and which only that service creates.
 //!
-//! Produce, DeleteRecords and CreatePartitions refuse every internal topic, and need nothing from here.
+//! `topic_resolver` has the rules for reading and writing its records. CreatePartitions refuses every internal topic.
 
 use super::{Context, Services};
 use logd_base::access::{Operation, Resource};
@@ -30,15 +30,6 @@ impl Services {
     pub(super) fn names_private_topic(&self, name: &str) -> bool {
         let view = self.cluster.view();
         view.topic(name).is_some_and(|topic| self.is_private(topic))
-    }
-
-    /// Only super users fetch a private topic, even without ACLs: the service's own permissions apply there too.
-    pub(super) fn may_fetch(&self, context: &Context, topic: &Topic) -> bool {
-        let resource = Resource::topic(&topic.name);
-        !self.is_private(topic)
-            || self
-                .authorizer
-                .authorize_super_user(context.requester(), Operation::Read, resource)
     }
 
     /// Deleting a private topic erases its service's state, so it needs a super user, also without ACLs.

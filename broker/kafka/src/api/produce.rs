@@ -7,12 +7,13 @@ mod commits;
 mod error;
 
 use super::level::admitted;
+use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use super::{Answer, Answering, Context, Services, throttle};
 use bytes::Bytes;
 use check::check;
 use commits::{PendingBatch, PendingCommits};
 use error::ProduceError;
-use logd_base::access::{Kind, Operation, Resource};
+use logd_base::access::{Operation, Resource};
 use logd_base::metrics::{self, Stage};
 use logd_cluster::{ClusterState, Topic};
 use logd_coordinator::Producer;
@@ -58,8 +59,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
         let topics = refuse_all(&request, ErrorCode::InvalidRequiredAcks);
         return super::ready(response(&services, &context, topics));
     }
-    let mut writable = services.question(&context, Operation::Write, Kind::Topic);
-    if !writable.is_idle() && !may_use_transaction(&services, &context, &request) {
+    if services.has_acls() && !may_use_transaction(&services, &context, &request) {
         let code = ErrorCode::TransactionalIdAuthorizationFailed;
         let topics = refuse_all(&request, code);
         return match acks {
@@ -78,18 +78,14 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
         deadline: checked_by,
         took: Duration::ZERO,
     };
+    let mut resolver = TopicResolver::new(&services, &context, TopicAccess::Produce);
     for mut topic in request.topics {
         let view = services.cluster.view();
-        let found = match context.version >= BY_TOPIC_ID {
-            true => writable.check_id(&topic.topic_id).and_then(|()| {
-                view.topic_by_id(&topic.topic_id)
-                    .ok_or(ErrorCode::UnknownTopicId)
-            }),
-            false => writable.check(&topic.name).and_then(|()| {
-                view.topic(&topic.name)
-                    .ok_or(ErrorCode::UnknownTopicOrPartition)
-            }),
+        let reference = match context.version >= BY_TOPIC_ID {
+            true => TopicRef::Id(&topic.topic_id),
+            false => TopicRef::Name(&topic.name),
         };
+        let resolved = resolver.resolve(&view, reference);
         let partitions = std::mem::take(&mut topic.partitions);
         let mut responses = Vec::with_capacity(partitions.len());
         for partition in partitions {
@@ -100,7 +96,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
                 cache.clear();
             }
             let id = request.transactional_id.as_ref();
-            let queued = match found {
+            let queued = match resolved {
                 Ok(topic) => {
                     let queueing = pin!(queue(
                         &services,
@@ -115,7 +111,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
                 }
                 Err(code) => {
                     note_unknown_topic(&services, &topic, &partition, code);
-                    Err(code.into())
+                    Err(refusal(reference.partition_error(&view, index, code)))
                 }
             };
             responses.push(match queued {
@@ -166,6 +162,15 @@ fn may_use_transaction(services: &Services, context: &Context, request: &Produce
     match &request.transactional_id {
         Some(id) => services.may(context, Operation::Write, Resource::transactional_id(id)),
         None => false,
+    }
+}
+
+fn refusal(code: ErrorCode) -> ProduceError {
+    match code {
+        ErrorCode::InvalidTopic => {
+            ProduceError::new(code, "the topic is internal: only the broker writes to it")
+        }
+        _ => code.into(),
     }
 }
 
@@ -235,7 +240,7 @@ async fn queue(
     validation: &mut Validation<'_>,
 ) -> Result<PendingBatch, ProduceError> {
     let (index, for_all) = (part.index, acks == ACKS_ALL);
-    let partition = services.partition_of(&topic.id, topic.partitions.len(), index);
+    let partition = services.partition_of(topic, index);
     let partition = partition.inspect_err(|_| {
         if let Some(Ok(header)) = part.records.as_deref().map(BatchHeader::parse) {
             services
@@ -243,12 +248,6 @@ async fn queue(
                 .note_early_batch(topic.id, index, &header);
         }
     })?;
-    if topic.internal {
-        return Err(ProduceError::new(
-            ErrorCode::InvalidTopic,
-            "the topic is internal: only the broker writes to it",
-        ));
-    }
     let begun = Instant::now();
     let (records, version) = (
         detached(part.records.unwrap_or_default(), context.request_bytes),

@@ -1,8 +1,9 @@
 //! DescribeProducers: which idempotent producers a partition remembers. As in Kafka, a follower responds too:
 //! `kafka-transactions.sh find-hanging --broker-id` asks one broker about all its replicas.
 
+use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use super::{Context, Services, errors};
-use logd_base::access::{Kind, Operation};
+use logd_cluster::Topic;
 use logd_proto::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
@@ -19,14 +20,15 @@ pub async fn describe(
     context: Context,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let mut readable = services.question(&context, Operation::Read, Kind::Topic);
+    let mut resolver = TopicResolver::new(&services, &context, TopicAccess::DescribeProducers);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let allowed = readable.check(&topic.name);
+        let view = services.cluster.view();
+        let resolved = resolver.resolve(&view, TopicRef::Name(&topic.name));
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
-            let found = match allowed {
-                Ok(()) => active(&services, &topic.name, index).await,
+            let found = match resolved {
+                Ok(topic) => active(&services, topic, index).await,
                 Err(code) => Err(code),
             };
             partitions.push(partition(index, found));
@@ -41,10 +43,10 @@ pub async fn describe(
 
 async fn active(
     services: &Services,
-    topic: &str,
+    topic: &Topic,
     index: i32,
 ) -> Result<Vec<(ActiveProducer, ProducerTransaction)>, ErrorCode> {
-    let partition = services.partition_by_name(topic, index)?;
+    let partition = services.partition_of(topic, index)?;
     match partition.reader().check_follower(-1).is_ok() || partition.lease().confirm().await {
         true => Ok(partition.active_producers()),
         false => Err(ErrorCode::NotLeaderOrFollower),

@@ -1,12 +1,12 @@
 //! ShareFetch and ShareAcknowledge.
 
 use super::super::fetch::{downloads_max, read_conditions};
-use super::super::permission::Question;
+use super::super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use super::super::{Answer, Context, Services, throttle};
 use super::{admit, check_id, check_member_id, status};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use logd_base::access::{CONSUMED, Kind, Operation};
+use logd_base::access::{CONSUMED, Operation};
 use logd_base::config::start::ShareSettings;
 use logd_base::metrics;
 use logd_proto::api::served::ApiKey;
@@ -92,7 +92,7 @@ struct SessionRequest<'a> {
     session: Arc<Session>,
     settings: ShareSettings,
     /// Checked for each request: a session may outlast a permission.
-    readable: Question<'a>,
+    resolver: TopicResolver<'a>,
     endpoints: Vec<NodeEndpoint>,
 }
 
@@ -112,7 +112,7 @@ impl<'a> SessionRequest<'a> {
                 .share
                 .session(group, member, epoch, context.connection)?,
             settings: services.share.settings(group),
-            readable: services.question(context, Operation::Read, Kind::Topic),
+            resolver: TopicResolver::new(services, context, TopicAccess::Fetch),
             endpoints: Vec::new(),
             services,
             context,
@@ -120,15 +120,9 @@ impl<'a> SessionRequest<'a> {
     }
 
     fn consumer(&mut self, (id, index): PartitionId) -> Result<Arc<PartitionConsumer>, ShareError> {
-        self.readable.check_id(&id)?;
         let view = self.services.cluster.view();
-        let topic = view.topic_by_id(&id).ok_or(ErrorCode::UnknownTopicId)?;
-        if !self.services.may_fetch(self.context, topic) {
-            return Err(ErrorCode::TopicAuthorizationFailed.into());
-        }
-        let source = self
-            .services
-            .partition_of(&id, topic.partitions.len(), index)?;
+        let topic = self.resolver.resolve(&view, TopicRef::Id(&id))?;
+        let source = self.services.partition_of(topic, index)?;
         self.services.share.consumer(&self.session, &source)
     }
 

@@ -2,8 +2,10 @@
 
 use crate::api::errors::{self, denied, told};
 use crate::api::level::admitted;
+use crate::api::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use crate::api::{Context, Services};
 use logd_base::access::{Kind, Operation, Resource};
+use logd_cluster::Topic;
 use logd_groups::OFFSETS_TOPIC;
 use logd_proto::messages::write_txn_markers_request::WritableTxnMarker;
 use logd_proto::messages::write_txn_markers_response::{
@@ -25,13 +27,14 @@ pub async fn write_markers(
     let refused = level.or((!may).then(|| denied(Kind::Cluster)));
     let mut markers = Vec::with_capacity(request.markers.len());
     for marker in request.markers {
-        markers.push(one(&services, marker, refused).await);
+        markers.push(one(&services, &context, marker, refused).await);
     }
     message!(WriteTxnMarkersResponse { markers })
 }
 
 async fn one(
     services: &Services,
+    context: &Context,
     marker: WritableTxnMarker,
     refused: Option<ErrorCode>,
 ) -> WritableTxnMarkerResult {
@@ -46,12 +49,18 @@ async fn one(
         timestamp: (services.now_ms)(),
     };
     let mut topics = Vec::with_capacity(marker.topics.len());
+    let mut resolver = TopicResolver::new(services, context, TopicAccess::WriteMarker);
     for topic in marker.topics {
+        let view = services.cluster.view();
+        let resolved = match refused {
+            Some(code) => Err(code),
+            None => resolver.resolve(&view, TopicRef::Name(&topic.name)),
+        };
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for partition_index in topic.partition_indexes {
-            let code = match refused {
-                Some(code) => code,
-                None => end(services, &topic.name, partition_index, ending).await,
+            let code = match resolved {
+                Err(code) => code,
+                Ok(topic) => end(services, topic, partition_index, ending).await,
             };
             let error_code = told(code);
             partitions.push(message!(WritableTxnMarkerPartitionResult {
@@ -70,15 +79,12 @@ async fn one(
     })
 }
 
-async fn end(services: &Services, topic: &str, index: i32, ending: MarkerRequest) -> ErrorCode {
-    if services.names_private_topic(topic) {
-        return ErrorCode::InvalidTopic;
-    }
-    let partition = match services.partition_by_name(topic, index) {
+async fn end(services: &Services, topic: &Topic, index: i32, ending: MarkerRequest) -> ErrorCode {
+    let partition = match services.partition_of(topic, index) {
         Ok(partition) => partition,
         Err(code) => return code,
     };
-    if topic == OFFSETS_TOPIC {
+    if topic.name == OFFSETS_TOPIC {
         let ended = services.groups.end_transaction(index, ending, None);
         return match ended.await {
             Ok(()) => ErrorCode::None,

@@ -3,6 +3,7 @@
 use super::{allowed, code};
 use crate::api::errors::{denied, told};
 use crate::api::level::admitted;
+use crate::api::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use crate::api::{Context, Services};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_coordinator::Producer;
@@ -70,24 +71,21 @@ async fn one(
     if let Some(code) = refused {
         return answer(topics, |_, _| code);
     }
-    let is_from_broker = context.version >= OF_BROKERS_SINCE;
-    let mut writable = services.question(context, Operation::Write, Kind::Topic);
+    let access = match context.version >= OF_BROKERS_SINCE {
+        true => TopicAccess::AddToTransactionAsBroker,
+        false => TopicAccess::AddToTransaction,
+    };
+    let mut resolver = TopicResolver::new(services, context, access);
     let view = services.cluster.view();
     let obstacles = topics.iter().flat_map(|topic| {
-        let known = view.topic(&topic.name);
-        let allowed = match is_from_broker {
-            // The transaction's marker would be written to it.
-            _ if known.is_some_and(|t| services.is_private(t)) => Err(denied(Kind::Topic)),
-            true => Ok(()),
-            // What the broker itself keeps is no client's to write.
-            false if known.is_some_and(|t| t.internal) => Err(denied(Kind::Topic)),
-            false => writable.check(&topic.name),
-        };
-        let each = topic.partitions.iter().map(move |index| {
-            let is_there = known.is_some_and(|t| t.target(*index).is_some());
-            let exists = is_there.then_some(());
-            allowed.and(exists.ok_or(ErrorCode::UnknownTopicOrPartition))
-        });
+        let resolved = resolver.resolve(&view, TopicRef::Name(&topic.name));
+        let each = topic
+            .partitions
+            .iter()
+            .map(move |index| match resolved?.target(*index) {
+                Some(_) => Ok(()),
+                None => Err(ErrorCode::UnknownTopicOrPartition),
+            });
         each.collect::<Vec<_>>()
     });
     let obstacles: Vec<Result<(), ErrorCode>> = obstacles.collect();
