@@ -37,7 +37,7 @@ fn only_the_raft_module_uses_openraft() {
 fn handlers_of_records_find_topics_only_through_the_resolver() {
     let handlers = [
         "produce",
-        "fetch",
+        "fetch/reader",
         "share/fetch",
         "list_offsets",
         "delete_records",

@@ -49,16 +49,16 @@ impl Topic {
 
 /// A partition to be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct RequestedPartition {
     /// Stands for the partition in the reader's [`ReadyQueue`].
     pub token: u64,
     pub topic: Topic,
     pub partition: FetchPartition,
 }
 
-/// What was found in a partition.
+/// The result of reading a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct PartitionResult {
     pub topic: Topic,
     pub partition: FetchPartitionResponse,
     /// Another read would find the same, until the replica reports a change or the [`ReadConditions`] change.
@@ -66,13 +66,13 @@ pub struct Found {
 }
 
 /// The request's partitions, one by one.
-pub fn wanted(request: &FetchRequest, naming: Naming) -> Vec<Wanted> {
+pub fn requested_partitions(request: &FetchRequest, naming: Naming) -> Vec<RequestedPartition> {
     let count = request.topics.iter().map(|t| t.partitions.len()).sum();
     let mut all = Vec::with_capacity(count);
     for topic in &request.topics {
         let name = Topic::of(naming, &topic.name, topic.topic_id);
         for partition in &topic.partitions {
-            all.push(Wanted {
+            all.push(RequestedPartition {
                 token: all.len() as u64,
                 topic: name.clone(),
                 partition: partition.clone(),
@@ -83,10 +83,10 @@ pub fn wanted(request: &FetchRequest, naming: Naming) -> Vec<Wanted> {
 }
 
 /// Groups partitions as an answer does: neighbours of one topic share an entry.
-pub fn by_topic(found: Vec<Found>) -> Vec<FetchTopicResponse> {
+pub fn by_topic(found: Vec<PartitionResult>) -> Vec<FetchTopicResponse> {
     let mut last = None;
     let mut topics: Vec<FetchTopicResponse> = Vec::new();
-    for Found {
+    for PartitionResult {
         topic, partition, ..
     } in found
     {
@@ -150,7 +150,7 @@ impl Told {
 
 #[derive(Debug)]
 struct Member {
-    wanted: Wanted,
+    wanted: RequestedPartition,
     told: Told,
     /// Members are read in this order.
     position: u64,
@@ -180,7 +180,11 @@ fn after(epoch: i32) -> i32 {
 
 impl Session {
     /// Opens a session for a full request, given the answers to it. All its partitions are due.
-    pub fn open(naming: Naming, wanted: &[Wanted], answers: &[Found]) -> Self {
+    pub fn open(
+        naming: Naming,
+        wanted: &[RequestedPartition],
+        answers: &[PartitionResult],
+    ) -> Self {
         let mut session = Self {
             naming,
             epoch: after(0),
@@ -227,14 +231,14 @@ impl Session {
         naming: Naming,
         request: &FetchRequest,
         (conditions, now): (ReadConditions, Instant),
-    ) -> Result<Vec<Wanted>, ErrorCode> {
+    ) -> Result<Vec<RequestedPartition>, ErrorCode> {
         if epoch != self.epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
         if naming != self.naming {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        self.want(&wanted(request, naming));
+        self.want(&requested_partitions(request, naming));
         self.forget(&request.forgotten_topics);
         self.epoch = after(epoch);
         if self.scans.begin_if_due(conditions, self.members.len(), now) {
@@ -250,7 +254,10 @@ impl Session {
     ///
     /// # Errors
     /// If another request of the session has come meanwhile, which would miss the changes.
-    pub fn collect_ready(&mut self, epoch: i32) -> Result<(Vec<Wanted>, BTreeSet<u64>), ErrorCode> {
+    pub fn collect_ready(
+        &mut self,
+        epoch: i32,
+    ) -> Result<(Vec<RequestedPartition>, BTreeSet<u64>), ErrorCode> {
         self.check_current(epoch)?;
         let changed = self.ready.take();
         for token in &changed {
@@ -272,10 +279,10 @@ impl Session {
         }
     }
 
-    fn want(&mut self, wanted: &[Wanted]) {
+    fn want(&mut self, wanted: &[RequestedPartition]) {
         // Partitions of one topic stand together and share the memory of its name.
         let mut name: Option<(&Topic, Topic)> = None;
-        for Wanted {
+        for RequestedPartition {
             topic, partition, ..
         } in wanted
         {
@@ -289,7 +296,7 @@ impl Session {
                 self.last_position
             });
             let member = self.members.entry(token).or_insert_with(|| Member {
-                wanted: Wanted {
+                wanted: RequestedPartition {
                     token,
                     topic: kept,
                     partition: partition.clone(),
@@ -314,7 +321,7 @@ impl Session {
         }
     }
 
-    fn token_of(&self, found: &Found) -> Option<u64> {
+    fn token_of(&self, found: &PartitionResult) -> Option<u64> {
         let key = (found.topic.clone(), found.partition.partition);
         self.tokens.get(&key).copied()
     }
@@ -324,7 +331,11 @@ impl Session {
     ///
     /// # Errors
     /// If another request of the session has come meanwhile.
-    pub fn answer(&mut self, epoch: i32, found: Vec<Found>) -> Result<Vec<Found>, ErrorCode> {
+    pub fn answer(
+        &mut self,
+        epoch: i32,
+        found: Vec<PartitionResult>,
+    ) -> Result<Vec<PartitionResult>, ErrorCode> {
         self.check_current(epoch)?;
         let mut news = Vec::new();
         for found in found {

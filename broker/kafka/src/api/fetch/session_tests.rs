@@ -2,8 +2,8 @@
 //! many.
 
 use super::cache::{Cache, CacheLimits, Privilege};
-use super::session::{Found, Naming, Session, Topic, Wanted, by_topic};
-use super::sessions::{Asked, NO_SESSION, Sessions};
+use super::session::{Naming, PartitionResult, RequestedPartition, Session, Topic, by_topic};
+use super::sessions::{FetchContext, NO_SESSION, Sessions};
 use bytes::Bytes;
 use logd_proto::fetch::{
     EpochEnd, FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopic, ForgottenTopic,
@@ -57,8 +57,8 @@ fn request(id: i32, epoch: i32, wants: Vec<FetchPartition>, forgets: Vec<i32>) -
     }
 }
 
-fn found(index: i32, high_watermark: i64, bytes: usize) -> Found {
-    Found {
+fn found(index: i32, high_watermark: i64, bytes: usize) -> PartitionResult {
+    PartitionResult {
         is_idle: false,
         topic: topic(),
         partition: FetchPartitionResponse {
@@ -73,7 +73,7 @@ fn found(index: i32, high_watermark: i64, bytes: usize) -> Found {
 
 fn opened(count: i32) -> Session {
     let wanted: Vec<_> = (0..count)
-        .map(|index| Wanted {
+        .map(|index| RequestedPartition {
             token: 0,
             topic: topic(),
             partition: partition(index, 0),
@@ -87,11 +87,11 @@ fn unchanged() -> ReadConditions {
     ReadConditions::default()
 }
 
-fn indexes(found: &[Found]) -> Vec<i32> {
+fn indexes(found: &[PartitionResult]) -> Vec<i32> {
     found.iter().map(|f| f.partition.partition).collect()
 }
 
-fn go_on(session: &mut Session, epoch: i32) -> Vec<Wanted> {
+fn go_on(session: &mut Session, epoch: i32) -> Vec<RequestedPartition> {
     let request = request(1, epoch, vec![], vec![]);
     session
         .advance(
@@ -129,7 +129,7 @@ fn trap_11_an_answer_holds_only_partitions_with_records_or_news() {
 #[test]
 fn trap_11_a_partition_is_told_of_again_when_its_error_is_over() {
     let mut session = opened(2);
-    let failed = Found {
+    let failed = PartitionResult {
         is_idle: false,
         topic: topic(),
         partition: FetchPartitionResponse::failed(1, ErrorCode::NotLeaderOrFollower),
@@ -242,7 +242,7 @@ fn forgotten_partitions_are_read_no_more_and_new_ones_come_last() {
 fn a_session_keeps_no_frame_in_memory() {
     let frame = Bytes::from(vec![b'a'; 1 << 20]);
     let name = StrBytes::try_from(frame.slice(0..6)).unwrap();
-    let wanted = Wanted {
+    let wanted = RequestedPartition {
         token: 0,
         topic: Topic::Name(name),
         partition: partition(0, 0),
@@ -253,7 +253,7 @@ fn a_session_keeps_no_frame_in_memory() {
 
 #[test]
 fn neighbours_of_one_topic_are_named_once() {
-    let other = |index| Found {
+    let other = |index| PartitionResult {
         topic: Topic::Name("others".into()),
         ..found(index, 0, 0)
     };
@@ -270,8 +270,8 @@ fn neighbours_of_one_topic_are_named_once() {
     assert_eq!(shape, [("orders", 2), ("others", 1), ("orders", 1)]);
 }
 
-fn idle(wanted: &[Wanted]) -> Vec<Found> {
-    let idle = |want: &Wanted| Found {
+fn idle(wanted: &[RequestedPartition]) -> Vec<PartitionResult> {
+    let idle = |want: &RequestedPartition| PartitionResult {
         is_idle: true,
         ..found(want.partition.partition, 0, 0)
     };
@@ -331,14 +331,14 @@ fn sessions(sessions: usize, partitions: usize) -> Sessions {
 /// Opens a session of `count` partitions.
 fn open(sessions: &Sessions, now: Instant, count: i32) -> i32 {
     let wants = (0..count).map(|index| partition(index, 0)).collect();
-    let asked = sessions.begin(
+    let fetch = sessions.begin(
         now,
         Naming::Names,
         &request(0, 0, wants, vec![]),
         unchanged(),
     );
     let answers: Vec<_> = (0..count).map(|index| found(index, 0, 0)).collect();
-    let (id, told) = sessions.finish(now, asked.unwrap(), answers).unwrap();
+    let (id, told) = sessions.finish(now, fetch.unwrap(), answers).unwrap();
     assert_eq!(told.len(), usize::try_from(count).unwrap());
     id
 }
@@ -348,15 +348,15 @@ fn trap_11_a_whole_request_opens_a_session_and_the_last_one_closes_it() {
     let (sessions, now) = (sessions(10, 100), Instant::now());
     let id = open(&sessions, now, 3);
     assert!(id > 0);
-    let asked = sessions.begin(
+    let fetch = sessions.begin(
         now,
         Naming::Names,
         &request(id, 1, vec![], vec![]),
         unchanged(),
     );
-    let asked = asked.unwrap();
-    assert_eq!(asked.wanted.len(), 3);
-    let news = sessions.finish(now, asked, vec![found(0, 0, 0), found(1, 7, 0)]);
+    let fetch = fetch.unwrap();
+    assert_eq!(fetch.partitions.len(), 3);
+    let news = sessions.finish(now, fetch, vec![found(0, 0, 0), found(1, 7, 0)]);
     let (same, news) = news.unwrap();
     assert_eq!((same, indexes(&news)), (id, vec![1]));
     let closing = sessions.begin(
@@ -384,13 +384,13 @@ fn trap_11_an_unknown_session_and_a_wrong_epoch_are_told_apart() {
     let (sessions, now) = (sessions(10, 100), Instant::now());
     let id = open(&sessions, now, 1);
     let ask = |id, epoch| {
-        let asked = sessions.begin(
+        let fetch = sessions.begin(
             now,
             Naming::Names,
             &request(id, epoch, vec![], vec![]),
             unchanged(),
         );
-        asked.err()
+        fetch.err()
     };
     assert_eq!(ask(id ^ 1, 1), Some(ErrorCode::FetchSessionIdNotFound));
     assert_eq!(ask(id, 5), Some(ErrorCode::InvalidFetchSessionEpoch));
@@ -401,13 +401,13 @@ fn trap_11_an_unknown_session_and_a_wrong_epoch_are_told_apart() {
 fn a_session_whose_partitions_are_all_forgotten_is_over() {
     let (sessions, now) = (sessions(10, 100), Instant::now());
     let id = open(&sessions, now, 1);
-    let asked = sessions.begin(
+    let fetch = sessions.begin(
         now,
         Naming::Names,
         &request(id, 1, vec![], vec![0]),
         unchanged(),
     );
-    let answer = sessions.finish(now, asked.unwrap(), vec![]);
+    let answer = sessions.finish(now, fetch.unwrap(), vec![]);
     assert_eq!(answer, Ok((NO_SESSION, vec![])));
     assert_eq!(sessions.counts().sessions, 0);
 }
@@ -426,13 +426,13 @@ fn a_session_that_outgrows_the_limit_of_partitions_is_over() {
     let (sessions, now) = (sessions(10, 5), Instant::now());
     let id = open(&sessions, now, 3);
     let more = (3..9).map(|index| partition(index, 0)).collect();
-    let asked = sessions.begin(
+    let fetch = sessions.begin(
         now,
         Naming::Names,
         &request(id, 1, more, vec![]),
         unchanged(),
     );
-    assert_eq!(asked.err(), Some(ErrorCode::FetchSessionIdNotFound));
+    assert_eq!(fetch.err(), Some(ErrorCode::FetchSessionIdNotFound));
     let counts = sessions.counts();
     assert_eq!((counts.sessions, counts.partitions), (0, 0));
 }
@@ -653,11 +653,11 @@ impl Client {
         request(self.session, self.epoch, wants, forgets)
     }
 
-    fn apply(&mut self, id: i32, told: Vec<Found>) {
+    fn apply(&mut self, id: i32, told: Vec<PartitionResult>) {
         // A partition that is not named has no error.
         self.known.retain(|p, _| self.positions.contains_key(p));
         self.known.values_mut().for_each(|k| k.0 = false);
-        for Found { partition: p, .. } in told {
+        for PartitionResult { partition: p, .. } in told {
             let known = (!p.error.is_none(), p.high_watermark, p.log_start_offset);
             self.known.insert(p.partition, known);
             *self.positions.get_mut(&p.partition).expect("it was wanted") +=
@@ -669,19 +669,24 @@ impl Client {
 
 type Places = BTreeMap<i32, Place>;
 
-fn read(asked: &Asked, places: &mut Places, client: &Client, mut room: usize) -> Vec<Found> {
-    let read = |w: &Wanted| {
+fn read(
+    fetch: &FetchContext,
+    places: &mut Places,
+    client: &Client,
+    mut room: usize,
+) -> Vec<PartitionResult> {
+    let read = |w: &RequestedPartition| {
         let (index, offset) = (w.partition.partition, w.partition.fetch_offset);
         assert_eq!(offset, client.positions[&index]);
         let place = places.get_mut(&index).unwrap();
-        place.subscriber = Some((asked.ready.clone(), w.token));
-        Found {
+        place.subscriber = Some((fetch.ready.clone(), w.token));
+        PartitionResult {
             topic: w.topic.clone(),
             partition: place.read(&w.partition, &mut room),
             is_idle: !place.broken && offset == place.end,
         }
     };
-    asked.wanted.iter().map(read).collect()
+    fetch.partitions.iter().map(read).collect()
 }
 
 proptest! {
@@ -709,14 +714,14 @@ proptest! {
                 Event::Forget(p) => drop(client.positions.remove(&p)),
                 Event::Fetch(_) | Event::Woken(_) => {
                     let room = if let Event::Fetch(room) = event { room } else { usize::MAX };
-                    let mut asked = begin(&mut client);
-                    let mut found = read(&asked, &mut places, &client, room);
+                    let mut fetch = begin(&mut client);
+                    let mut found = read(&fetch, &mut places, &client, room);
                     if let Event::Woken(p) = event {
                         places.get_mut(&p).unwrap().changed().end += 1;
-                        asked.take_changed().unwrap();
-                        found = read(&asked, &mut places, &client, room);
+                        fetch.take_changed().unwrap();
+                        found = read(&fetch, &mut places, &client, room);
                     }
-                    let (id, told) = sessions.finish(now, asked, found).unwrap();
+                    let (id, told) = sessions.finish(now, fetch, found).unwrap();
                     client.apply(id, told);
                     let truth: BTreeMap<_, _> = client.positions.keys()
                         .map(|p| (*p, places[p].truth())).collect();
@@ -726,21 +731,21 @@ proptest! {
                     }
                 }
                 Event::Overtaken(p) => {
-                    let asked = begin(&mut client);
-                    let found = read(&asked, &mut places, &client, 5);
+                    let fetch = begin(&mut client);
+                    let found = read(&fetch, &mut places, &client, 5);
                     places.get_mut(&p).unwrap().changed().end += 1;
-                    let (id, told) = sessions.finish(now, asked, found).unwrap();
+                    let (id, told) = sessions.finish(now, fetch, found).unwrap();
                     client.apply(id, told);
                 }
                 Event::Throttled => {
-                    let asked = begin(&mut client);
-                    read(&asked, &mut places, &client, 5);
-                    client.apply(asked.session_id(), Vec::new());
+                    let fetch = begin(&mut client);
+                    read(&fetch, &mut places, &client, 5);
+                    client.apply(fetch.session_id(), Vec::new());
                 }
                 Event::Lost(room) => {
-                    let asked = begin(&mut client);
-                    let found = read(&asked, &mut places, &client, room);
-                    sessions.finish(now, asked, found).unwrap();
+                    let fetch = begin(&mut client);
+                    let found = read(&fetch, &mut places, &client, room);
+                    sessions.finish(now, fetch, found).unwrap();
                     client.epoch = 0;
                 }
             }

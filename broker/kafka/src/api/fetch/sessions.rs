@@ -5,7 +5,7 @@
 //! Not here: reading.
 
 use super::cache::{Cache, CacheLimits, Privilege};
-use super::session::{Found, Naming, Session, Wanted, wanted};
+use super::session::{Naming, PartitionResult, RequestedPartition, Session, requested_partitions};
 use logd_proto::ErrorCode;
 use logd_proto::fetch::FetchRequest;
 use logd_replication::partition::{ReadConditions, ReadyQueue};
@@ -23,49 +23,51 @@ pub const NO_SESSION: i32 = 0;
 type Shared = Arc<Mutex<Session>>;
 
 /// What a request has to do with sessions.
-enum Part {
-    None,
-    Opens(Naming, Privilege),
-    Goes {
+enum FetchKind {
+    Sessionless,
+    /// It names all its partitions, and opens a session if the cache has space.
+    Full(Naming, Privilege),
+    /// It names what has changed since the session's previous request.
+    Incremental {
         id: i32,
         epoch: i32,
         session: Shared,
     },
 }
 
-/// A request that is being answered.
-pub struct Asked {
+/// The partitions of a request, and its session.
+pub struct FetchContext {
     /// What to read, in order.
-    pub wanted: Vec<Wanted>,
+    pub partitions: Vec<RequestedPartition>,
     /// Each read subscribes this queue first.
     pub ready: Arc<ReadyQueue>,
-    part: Part,
+    kind: FetchKind,
 }
 
-impl Asked {
-    /// Whether there is nothing to wait for. A session's idle partitions are not among `wanted`.
+impl FetchContext {
+    /// Whether there is nothing to wait for. A session's idle partitions are not among `partitions`.
     pub fn has_no_partitions(&self) -> bool {
-        self.wanted.is_empty() && !matches!(self.part, Part::Goes { .. })
+        self.partitions.is_empty() && !matches!(self.kind, FetchKind::Incremental { .. })
     }
 
-    /// Returns the tokens of the partitions that have changed, and adds those to `wanted`. The others keep their order.
+    /// Returns the tokens of the partitions that have changed, and adds those to `partitions`. The others keep their order.
     ///
     /// # Errors
     /// If another request of the session has come meanwhile.
     pub fn take_changed(&mut self) -> Result<BTreeSet<u64>, ErrorCode> {
-        let Part::Goes { epoch, session, .. } = &self.part else {
+        let FetchKind::Incremental { epoch, session, .. } = &self.kind else {
             return Ok(self.ready.take());
         };
-        let (wanted, changed) = session.lock().collect_ready(*epoch)?;
-        self.wanted = wanted;
+        let (partitions, changed) = session.lock().collect_ready(*epoch)?;
+        self.partitions = partitions;
         Ok(changed)
     }
 
-    /// The session that the request goes on with.
+    /// The session that the request continues.
     pub fn session_id(&self) -> i32 {
-        match self.part {
-            Part::Goes { id, .. } => id,
-            Part::None | Part::Opens(..) => NO_SESSION,
+        match self.kind {
+            FetchKind::Incremental { id, .. } => id,
+            FetchKind::Sessionless | FetchKind::Full(..) => NO_SESSION,
         }
     }
 }
@@ -113,58 +115,58 @@ impl Sessions {
         naming: Naming,
         request: &FetchRequest,
         conditions: ReadConditions,
-    ) -> Result<Asked, ErrorCode> {
+    ) -> Result<FetchContext, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
         if epoch == FIRST_EPOCH || epoch == NO_EPOCH {
             if id != NO_SESSION {
                 self.cache.lock().remove(id);
             }
             let opens = epoch == FIRST_EPOCH;
-            return Ok(Asked {
-                wanted: wanted(request, naming),
+            return Ok(FetchContext {
+                partitions: requested_partitions(request, naming),
                 ready: ReadyQueue::new(),
-                part: if opens {
-                    Part::Opens(naming, privilege(request))
+                kind: if opens {
+                    FetchKind::Full(naming, privilege(request))
                 } else {
-                    Part::None
+                    FetchKind::Sessionless
                 },
             });
         }
-        self.go_on(now, naming, request, conditions)
+        self.begin_incremental(now, naming, request, conditions)
     }
 
-    fn go_on(
+    fn begin_incremental(
         &self,
         now: Instant,
         naming: Naming,
         request: &FetchRequest,
         conditions: ReadConditions,
-    ) -> Result<Asked, ErrorCode> {
+    ) -> Result<FetchContext, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
         let unknown = ErrorCode::FetchSessionIdNotFound;
         let session = self.cache.lock().get(id).cloned().ok_or(unknown)?;
-        let (wanted, ready, size) = {
+        let (partitions, ready, size) = {
             let mut session = session.lock();
-            let wanted = session.advance(epoch, naming, request, (conditions, now))?;
-            (wanted, session.ready().clone(), session.len())
+            let partitions = session.advance(epoch, naming, request, (conditions, now))?;
+            (partitions, session.ready().clone(), session.len())
         };
         if size == 0 {
             self.cache.lock().remove(id);
-            let part = Part::None;
-            return Ok(Asked {
-                wanted,
+            let kind = FetchKind::Sessionless;
+            return Ok(FetchContext {
+                partitions,
                 ready,
-                part,
+                kind,
             });
         }
         if !self.cache.lock().touch(id, now, size) {
             return Err(unknown);
         }
-        let part = Part::Goes { id, epoch, session };
-        Ok(Asked {
-            wanted,
+        let kind = FetchKind::Incremental { id, epoch, session };
+        Ok(FetchContext {
+            partitions,
             ready,
-            part,
+            kind,
         })
     }
 
@@ -175,21 +177,21 @@ impl Sessions {
     pub fn finish(
         &self,
         now: Instant,
-        asked: Asked,
-        found: Vec<Found>,
-    ) -> Result<(i32, Vec<Found>), ErrorCode> {
-        match asked.part {
-            Part::None => Ok((NO_SESSION, found)),
-            Part::Opens(_, _) if asked.wanted.is_empty() => Ok((NO_SESSION, found)),
-            Part::Opens(naming, privilege) => {
-                let session = Session::open(naming, &asked.wanted, &found);
+        fetch: FetchContext,
+        results: Vec<PartitionResult>,
+    ) -> Result<(i32, Vec<PartitionResult>), ErrorCode> {
+        match fetch.kind {
+            FetchKind::Sessionless => Ok((NO_SESSION, results)),
+            FetchKind::Full(_, _) if fetch.partitions.is_empty() => Ok((NO_SESSION, results)),
+            FetchKind::Full(naming, privilege) => {
+                let session = Session::open(naming, &fetch.partitions, &results);
                 let (size, session) = (session.len(), Arc::new(Mutex::new(session)));
                 let mut cache = self.cache.lock();
                 let id = cache.insert(now, privilege, size, session, rand::random::<i32>);
-                Ok((id.unwrap_or(NO_SESSION), found))
+                Ok((id.unwrap_or(NO_SESSION), results))
             }
-            Part::Goes { id, epoch, session } => {
-                let news = session.lock().answer(epoch, found)?;
+            FetchKind::Incremental { id, epoch, session } => {
+                let news = session.lock().answer(epoch, results)?;
                 Ok((id, news))
             }
         }
