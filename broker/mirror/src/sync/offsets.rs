@@ -132,13 +132,44 @@ struct GroupReport {
     findings: Vec<Finding>,
 }
 
+/// Why a group's offset blocks a promotion.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OffsetObstacle {
+    /// It is not copied yet.
+    Pending,
+    /// A share group is still working on its backlog on the source.
+    Draining,
+    /// The group would skip records.
+    Loss,
+    /// It has changed on both clusters.
+    Conflict,
+}
+
 fn describe_offset(at: &CommittedOffset, why: &str) -> String {
     format!("its offset in {}-{} {why}", at.topic, at.partition)
 }
 
 impl GroupReport {
-    fn add(&mut self, kind: ObstacleKind, at: &CommittedOffset, why: &str) {
-        self.add_with_cause(kind, FindingCause::Other, at, why);
+    fn add(&mut self, obstacle: OffsetObstacle, at: &CommittedOffset, why: &str) {
+        let (kind, cause) = match obstacle {
+            OffsetObstacle::Pending | OffsetObstacle::Draining => {
+                (ObstacleKind::Waiting, FindingCause::Other)
+            }
+            OffsetObstacle::Loss => (ObstacleKind::Loss, FindingCause::Other),
+            OffsetObstacle::Conflict => (ObstacleKind::Loss, FindingCause::OffsetConflict),
+        };
+        let message = describe_offset(at, why);
+        let new = kind
+            .typed_finding(format!("group {}", self.status.name), message)
+            .with_cause(cause, &at.topic, Some(at.partition));
+        // One example of each kind is kept. A loss or a backlog blocks only its own topic, so each topic keeps one.
+        let is_alike = |known: &Finding| {
+            (known.kind, known.cause) == (new.kind, new.cause)
+                && (obstacle == OffsetObstacle::Pending || known.topic == new.topic)
+        };
+        if !self.findings.iter().any(is_alike) {
+            self.findings.push(new);
+        }
     }
 
     /// Keeps one example.
@@ -151,28 +182,6 @@ impl GroupReport {
             let subject = format!("group {}", self.status.name);
             self.findings
                 .push(finding(false, subject, describe_offset(at, why)));
-        }
-    }
-
-    /// Keeps one example of each kind. A loss or a backlog blocks only its own topic, so each topic keeps one.
-    fn add_with_cause(
-        &mut self,
-        kind: ObstacleKind,
-        cause: FindingCause,
-        at: &CommittedOffset,
-        why: &str,
-    ) {
-        let message = describe_offset(at, why);
-        let new = kind
-            .typed_finding(format!("group {}", self.status.name), message)
-            .with_cause(cause, &at.topic, Some(at.partition));
-        let is_per_topic = kind == ObstacleKind::Loss || why == SHARE_DRAINING;
-        let is_alike = |known: &Finding| {
-            (known.kind, known.cause) == (new.kind, new.cause)
-                && (!is_per_topic || known.topic == new.topic)
-        };
-        if !self.findings.iter().any(is_alike) {
-            self.findings.push(new);
         }
     }
 }
@@ -365,7 +374,7 @@ impl GroupCopier<'_> {
         };
         if self.omits_old_records {
             for at in backlog.before_mirror(self.source).await? {
-                report.add(ObstacleKind::Loss, at, BEFORE_MIRROR);
+                report.add(OffsetObstacle::Loss, at, BEFORE_MIRROR);
             }
         }
         if self.source_groups.get(name).is_some_and(is_share_group) {
@@ -373,11 +382,11 @@ impl GroupCopier<'_> {
                 // A group that is at work on the source always has some backlog. Only a promotion makes that final.
                 match (self.purpose, report.status.is_active_on_source) {
                     (RoundPurpose::Background, true) => {
-                        report.add(ObstacleKind::Waiting, at, SHARE_DRAINING)
+                        report.add(OffsetObstacle::Draining, at, SHARE_DRAINING)
                     }
                     (RoundPurpose::Verification, true) => report.add_note(at, SHARE_DRAINING),
                     (RoundPurpose::Promotion, _) | (_, false) => {
-                        report.add(ObstacleKind::Loss, at, backlog.remedy())
+                        report.add(OffsetObstacle::Loss, at, backlog.remedy())
                     }
                 }
             }
@@ -425,7 +434,7 @@ impl GroupCopier<'_> {
                 Err(error) if error.kafka_code() == Some(ErrorCode::UnknownMemberId) => {
                     report.status.is_active_here = true;
                     report.add(
-                        ObstacleKind::Waiting,
+                        OffsetObstacle::Pending,
                         &commits[0],
                         "was not copied, because a member has just joined here",
                     );
@@ -526,21 +535,18 @@ impl GroupCopier<'_> {
                             && !is_promoted
                             && position != Some(offset) =>
                     {
-                        report.add_with_cause(
-                            ObstacleKind::Loss,
-                            FindingCause::OffsetConflict,
-                            source,
-                            OFFSET_CONFLICT,
-                        )
+                        report.add(OffsetObstacle::Conflict, source, OFFSET_CONFLICT)
                     }
                     OffsetAction::Keep => {}
-                    OffsetAction::Undecided => report.add(ObstacleKind::Loss, source, OFFSET_AHEAD),
+                    OffsetAction::Undecided => {
+                        report.add(OffsetObstacle::Loss, source, OFFSET_AHEAD)
+                    }
                 }
             } else if !is_promoted
                 && position.is_none_or(|offset| !has_moved && offset != source.offset)
             {
                 report.add(
-                    ObstacleKind::Waiting,
+                    OffsetObstacle::Pending,
                     source,
                     "is not copied, because that partition is not being mirrored",
                 );
