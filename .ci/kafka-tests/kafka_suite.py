@@ -18,7 +18,6 @@ from zookeeper.suite import EXCLUDED, FAILED, PASSED, SKIPPED, UNSTABLE, Result
 
 HERE = pathlib.Path(__file__).resolve().parent
 EXPECTED = HERE / "expected.txt"
-NOT_RUN = "not run"  # like EXCLUDED, but the class may well test a broker
 # A JVM's start costs as much as ten tests.
 TESTS_PER_JVM = 60
 JVM_OPTIONS = [
@@ -53,7 +52,7 @@ def read_expectations(tests: list[str]) -> dict[str, Expectation]:
                 pass
             case ["tests", count]:
                 total = int(count)
-            case [outcome, category, reason, *message] if outcome in (FAILED, SKIPPED, UNSTABLE, EXCLUDED, NOT_RUN) and category and reason:
+            case [outcome, category, reason, *message] if outcome in (FAILED, SKIPPED, UNSTABLE, EXCLUDED) and category and reason:
                 current = Expectation(outcome, category, reason, "|".join(message))
             case [names] if current and line.startswith(" "):
                 class_name, *methods = names.split()
@@ -139,7 +138,7 @@ class Run:
         return results
 
     def run(self, tests: list[str]) -> dict[str, Result]:
-        results = {test: Result(self.expected[test].outcome) for test in tests if self.expected[test].outcome in (EXCLUDED, NOT_RUN)}
+        results = {test: Result(EXCLUDED) for test in tests if self.expected[test].outcome == EXCLUDED}
         wanted = [test for test in tests if test not in results]
         if not wanted:
             sys.exit("no test would run")
@@ -156,14 +155,11 @@ class Run:
 
 def print_counts(results: dict[str, Result], expected: dict[str, Expectation]) -> None:
     outcomes = {name: {results[test].outcome for test in tests} for name, tests in by_class(results).items()}
-    not_run = sorted(name for name, found in outcomes.items() if NOT_RUN in found)
-    for name in not_run:
-        print(f"not run: {name}")
     categories = collections.Counter((result.outcome, expected[test].category) for test, result in results.items() if result.outcome != PASSED)
     for (outcome, category), count in sorted(categories.items()):
         print(f"{count:5} {outcome}: {category or 'unexpected'}")
     excluded = sum(found == {EXCLUDED} for found in outcomes.values())
-    print(f"{len(outcomes)} classes: {len(outcomes) - excluded - len(not_run)} run, {excluded} excluded, {len(not_run)} not run")
+    print(f"{len(outcomes)} classes: {len(outcomes) - excluded} run, {excluded} excluded")
     print(f"{len(results)} tests: {suite.summary(results)}")
 
 

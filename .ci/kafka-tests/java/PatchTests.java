@@ -11,24 +11,35 @@ import net.bytebuddy.jar.asm.commons.*;
 
 /** {@code PatchTests DIRECTORY} writes changed copies of a few test classes. The test methods keep their own assertions. */
 public final class PatchTests {
-    /** Helpers that become empty. They inspect only Kafka's threads, metrics, logs or private topics, in tests that otherwise use the protocol. */
+    /**
+     * Helpers that become empty, in tests that otherwise use the protocol. They inspect only Kafka's threads, metrics, logs or private
+     * topics, or they configure streams groups, also for the cases that use classic groups.
+     */
     private static final Map<String, Set<String>> HELPERS = Map.of(
         "kafka/server/QuorumTestHarness$", Set.of("setUpClass", "tearDownClass"),
         "kafka/api/EndToEndAuthorizationTest", Set.of("confirmReauthenticationMetrics"),
         "org/apache/kafka/clients/admin/DeleteTopicTest", Set.of("waitForReplicaCreated", "waitForReplicaDeleted"),
-        "org/apache/kafka/clients/consumer/ShareConsumerTest", Set.of("verifyShareGroupStateTopicRecordsProduced", "verifyYammerMetricCount", "tearDown"));
-    /** A test of Kafka 4.3 that uses a class which has moved since. */
-    private static final String OLDER_TEST = "org/apache/kafka/clients/consumer/ConsumerBounceTest";
-    private static final Remapper MOVED =
-        new SimpleRemapper("org/apache/kafka/common/utils/LogContext", "org/apache/kafka/common/utils/internals/LogContext");
+        "org/apache/kafka/clients/consumer/ShareConsumerTest", Set.of("verifyShareGroupStateTopicRecordsProduced", "verifyYammerMetricCount", "tearDown"),
+        "org/apache/kafka/streams/integration/utils/EmbeddedKafkaCluster",
+        Set.of("setGroupSessionTimeout", "setGroupHeartbeatTimeout", "setGroupStandbyReplicas", "setGroupStreamsInitialRebalanceDelay"));
+    /** Tests of Kafka 4.3 that use classes which have moved since. */
+    private static final Set<String> OLDER_TESTS = Set.of(
+        "org/apache/kafka/clients/consumer/ConsumerBounceTest",
+        "org/apache/kafka/streams/integration/SmokeTestDriverIntegrationTest");
+    private static final Remapper MOVED = new SimpleRemapper(Map.of(
+        "org/apache/kafka/common/utils/LogContext", "org/apache/kafka/common/utils/internals/LogContext",
+        "org/apache/kafka/common/utils/Exit", "org/apache/kafka/common/utils/internals/Exit",
+        "org/apache/kafka/common/utils/Exit$Procedure", "org/apache/kafka/common/utils/internals/Exit$Procedure"));
 
     public static void main(String[] arguments) throws IOException {
         for (var helpers : HELPERS.entrySet()) {
             write(arguments[0], helpers.getKey(), withEmptyMethods(new ClassReader(helpers.getKey()), helpers.getValue()));
         }
-        ClassWriter copy = new ClassWriter(0);
-        new ClassReader(OLDER_TEST).accept(new ClassRemapper(copy, MOVED), 0);
-        write(arguments[0], OLDER_TEST, copy.toByteArray());
+        for (String test : OLDER_TESTS) {
+            ClassWriter copy = new ClassWriter(0);
+            new ClassReader(test).accept(new ClassRemapper(copy, MOVED), 0);
+            write(arguments[0], test, copy.toByteArray());
+        }
     }
 
     private static void write(String directory, String className, byte[] bytes) throws IOException {
