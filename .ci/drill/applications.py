@@ -29,7 +29,9 @@ def command(setup: Setup, bootstrap: str, topic: str) -> list[str]:
         return [sys.executable, str(HERE / "librdkafka_application.py"), bootstrap, topic, *certificates]
     pattern = setup.scratch / "pattern"
     pattern.write_bytes(PATTERN)
-    program = [*java(setup.tools, compiled(setup.tools, HERE / "JavaApplication.java")), "JavaApplication"]
+    # Only the optimizing compiler uses the CPU's instructions for AES-GCM. Without it, TLS makes the application fall seconds behind.
+    options = ["-XX:TieredStopAtLevel=4"] if setup.pki else []
+    program = [*java(setup.tools, compiled(setup.tools, HERE / "JavaApplication.java")), *options, "JavaApplication"]
     return [*program, bootstrap, topic, str(PARTITIONS), str(pattern), *certificates]
 
 
