@@ -37,6 +37,7 @@ def compiles(name: str, budget: int | None, target: str = "debug", after: tuple[
 MERGE = (
     Stage("format", 10, after=()),
     Stage("python", 30, after=()),
+    Stage("features", 30, after=()),
     Stage("tools", 250, after=()),
     compiles("test-build", 1400),
     compiles("build", 1700, "release"),
@@ -73,7 +74,7 @@ MERGE = (
     Stage("helm", 50),
     compiles("generated", 60, after=("build",)),
     compiles("clippy", 500, after=("build",)),
-    Stage("first-steps", 10, target="debug"),  # mounts an overlay on Cargo's directory, which must not change meanwhile
+    Stage("first-steps", 60, after=("tools", "build", "test-build"), target="debug"),  # mounts an overlay on Cargo's directory, which must not change meanwhile
 )
 ONLY_IN_ALL = (
     *map(Stage, ["certificates", "real-data", "kafka-tools", "haproxy", "podman", "manual", "mirror", "suites", "curator", "soak"]),
@@ -81,13 +82,13 @@ ONLY_IN_ALL = (
     *map(Stage, ["differential", "applications", "testcontainers", "schemas", "kafka-tests"]),
     Stage("drill", load=Load.EXCLUSIVE),
     compiles("doc", None),
-    Stage("simulation", after=(), target="release"),
+    Stage("simulation", after=(), target="simulation"),
     Stage("mutants", after=(), target="debug"),
     Stage("tree-mutant", after=("tools",), target="debug"),
 )
 # `tests` includes these two.
 PARTS = (Stage("unit", after=(), target="debug"), Stage("tidy", after=(), target="debug"))
-QUICK = ("format", "python", "clippy", "unit", "tidy")
+QUICK = ("format", "python", "features", "clippy", "unit", "tidy")
 BY_NAME = {stage.name: stage for stage in (*MERGE, *ONLY_IN_ALL, *PARTS)}
 
 

@@ -1,7 +1,7 @@
 """Runs the shell blocks of the README's quick start verbatim, in the repository root, and checks the output that it shows.
 
 Private network and mount namespaces keep the default ports free and discard all writes to the checkout.
-Needs root and a previous `cargo build --release --bins`.
+Needs root and a previous `cargo build-debug`.
 """
 
 import argparse
