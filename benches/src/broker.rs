@@ -78,6 +78,12 @@ pub(crate) struct Placed {
 }
 
 impl Target {
+    /// Warns if a broker is a debug build.
+    pub async fn check_build(&self) {
+        let client = crate::compare::topics::client(&self.address);
+        crate::debug_build::check_cluster(&self.name, &client).await;
+    }
+
     fn admin(&self) -> Result<AdminClient<DefaultClientContext>> {
         let client = ClientConfig::new()
             .set("bootstrap.servers", &self.address)

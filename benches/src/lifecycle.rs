@@ -82,10 +82,10 @@ fn ask(address: &str) -> Option<()> {
     (head[4..] == [0, 0, 0, 1]).then_some(())
 }
 
-pub(crate) fn start(options: &StartOptions) -> Result<()> {
+pub(crate) async fn start(options: &StartOptions) -> Result<()> {
     let mut rounds = Rounds::default();
     let mut memory = Rounds::default();
-    for _ in 0..options.rounds {
+    for round in 0..options.rounds {
         let folder = tempfile::tempdir()?;
         let logd = TimedBroker::start(&options.logd, &Node::allocate(1, folder.path())?[0])?;
         while ask(&logd.address).is_none() {
@@ -98,6 +98,9 @@ pub(crate) fn start(options: &StartOptions) -> Result<()> {
         rounds.push(logd.made.elapsed().as_secs_f64() * 1e3);
         std::thread::sleep(Duration::from_secs(1));
         memory.push(logd.target().anonymous_mb()?);
+        if round == 0 {
+            logd.target().check_build().await;
+        }
     }
     println!("start to first answer: {} ms", rounds.shown(0));
     println!("anonymous memory, idle: {} MB", memory.shown(1));
@@ -114,6 +117,7 @@ pub(crate) async fn recovery(options: &RecoveryOptions) -> Result<()> {
     wait(&logd, |client| {
         client.fetch_metadata(None, Duration::from_secs(1)).is_ok()
     })?;
+    logd.target().check_build().await;
     logd.target()
         .create_topic("recovery", options.partitions, 1)
         .await?;

@@ -13,6 +13,7 @@ mod catch_up;
 mod clients;
 mod compaction;
 mod compare;
+mod debug_build;
 mod failover;
 mod group_isolation;
 mod heartbeats;
@@ -28,7 +29,7 @@ mod scale;
 mod throughput;
 
 use broker::Target;
-use clap::{Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -129,10 +130,28 @@ impl Client {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    run(Args::parse()).await.unwrap_or_else(|error| {
+    let matches = Args::command().get_matches();
+    let args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    if !matches!(args.command, Command::Report(_) | Command::ExecChild { .. }) {
+        warn_of_debug_builds(&matches).await;
+    }
+    run(args).await.unwrap_or_else(|error| {
         eprintln!("Error: {error:#}");
         ExitCode::FAILURE
     })
+}
+
+/// Checks this program, and the brokers that any subcommand names with `--broker`.
+async fn warn_of_debug_builds(matches: &ArgMatches) {
+    if cfg!(debug_assertions) {
+        debug_build::warn("logd-bench");
+    }
+    let targets = matches
+        .subcommand()
+        .and_then(|(_, options)| options.try_get_many::<Target>("targets").ok()?);
+    for target in targets.into_iter().flatten() {
+        target.check_build().await;
+    }
 }
 
 async fn run(args: Args) -> anyhow::Result<ExitCode> {
@@ -154,7 +173,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Rebalance(options) => rebalance::run(&options).await,
         Command::GroupIsolation(options) => group_isolation::run(&options).await,
         Command::Clients(options) => clients::run(&options).await,
-        Command::Start(options) => lifecycle::start(&options),
+        Command::Start(options) => lifecycle::start(&options).await,
         Command::Recovery(options) => lifecycle::recovery(&options).await,
     }?;
     Ok(ExitCode::SUCCESS)

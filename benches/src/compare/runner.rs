@@ -26,6 +26,8 @@ pub struct Runner<'a> {
     clusters: BTreeMap<usize, Cluster>,
     /// By the index of the system and the name of the workload, for the systems that need a warm-up.
     warmups: BTreeMap<(usize, String), WarmupProgress>,
+    /// The indexes of the systems that run a debug build.
+    debug_builds: BTreeSet<usize>,
     results: Results,
     started: Instant,
 }
@@ -57,6 +59,7 @@ impl<'a> Runner<'a> {
             workloads,
             clusters: BTreeMap::new(),
             warmups: BTreeMap::new(),
+            debug_builds: BTreeSet::new(),
             results,
             started: Instant::now(),
         })
@@ -138,7 +141,11 @@ impl<'a> Runner<'a> {
         let cluster = &self.clusters[&index];
         cluster
             .supervise(&self.results.machine, cluster.wait_ready())
-            .await
+            .await?;
+        if cluster.check_build().await {
+            self.debug_builds.insert(index);
+        }
+        Ok(())
     }
 
     /// Deletes the topics that the previous stage has kept, and warms the cluster for `workloads`.
@@ -242,6 +249,9 @@ impl<'a> Runner<'a> {
             let warmup = self.warmups.get(&(index, workload.name.clone()));
             if warmup.is_some_and(|warmup| !warmup.is_warm) {
                 trial.caveats.push("not warm".into());
+            }
+            if self.debug_builds.contains(&index) {
+                trial.caveats.push("debug build".into());
             }
             self.results.trials.push(trial);
             self.results.save(&self.options.clusters.out)?;

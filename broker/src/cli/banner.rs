@@ -71,6 +71,12 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
         "durability",
         "acknowledged after fsync on a majority of replicas (both acks=1 and acks=all)".into(),
     );
+    if cfg!(debug_assertions) {
+        line(
+            "build",
+            "debug: not for production or for measuring speed; use `cargo build --release`".into(),
+        );
+    }
     let first = facts.bound.kafka.first();
     let bootstrap = first.map_or_else(String::new, |l| {
         join_host_port(&l.advertised.0, l.advertised.1)
@@ -166,6 +172,7 @@ mod tests {
         ] {
             assert!(text.contains(said), "{said} is missing in\n{text}");
         }
+        assert_eq!(text.contains("measuring speed"), cfg!(debug_assertions));
         assert!(text_with(&facts, "https").contains("https://127.0.0.1:9644"));
     }
 }

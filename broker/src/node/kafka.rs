@@ -114,6 +114,12 @@ fn identity(config: &Config, node_id: i32, bound: &Bound) -> Identity {
             "What clients are told to connect to.",
         ),
         given(
+            "logd.debug.build",
+            Kind::Boolean,
+            cfg!(debug_assertions).to_string(),
+            "Whether this broker is a debug build, which is not for production or for measuring speed.",
+        ),
+        given(
             "logd.operators.address",
             Kind::String,
             super::wiring::advertised_rpc(config, bound),

@@ -261,7 +261,11 @@ fn a_benchmark_says_under_which_conditions_it_measured() {
     ]
     .concat();
     let measured = broker.run(&make);
-    measured.code(0).err("");
+    for program in ["logctl", "broker 1"] {
+        let warning = format!("{program} is a debug build, not for measuring speed");
+        let has_warned = measured.code(0).err.contains(&warning);
+        assert_eq!(has_warned, cfg!(debug_assertions), "{measured:?}");
+    }
     for said in [
         "acks all",
         "record 100 B",

@@ -12,7 +12,7 @@ use super::machine::Machine;
 use super::topics::{self, Topics};
 use super::workload::Workload;
 use super::{usage, wait};
-use crate::page_cache;
+use crate::{debug_build, page_cache};
 use anyhow::{Context, Result, ensure};
 use node::Node;
 use process::Process;
@@ -109,6 +109,11 @@ impl Cluster {
             is_logd: matches!(installation, Installation::Logd(_)),
             ..Self::default()
         })
+    }
+
+    /// Warns if a broker is a debug build, and returns whether one is.
+    pub async fn check_build(&self) -> bool {
+        debug_build::check_cluster(&self.name, &self.endpoint.client().build()).await
     }
 
     /// `None` for a remote cluster.

@@ -40,6 +40,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     let client = context.connect().await?;
     let admin = client.admin();
     let topic = lookup::topic(&admin, &options.topic).await?;
+    super::warn_of_debug_builds(context.out, &client).await?;
     let loopback = super::is_loopback(&client).await?;
     let all = topic.partitions.iter();
     let all: Vec<(String, i32)> = all.map(|p| (topic.name.clone(), p.index)).collect();

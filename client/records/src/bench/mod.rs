@@ -15,11 +15,15 @@ mod report;
 use std::time::Duration;
 
 use clap::Subcommand;
+use futures_util::future::join_all;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::Out;
 use logd_client_core::Client;
+
+/// A broker that does not answer must not delay the benchmark for long.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
@@ -34,6 +38,28 @@ pub(crate) async fn run(context: &Context, action: Action) -> Result<Exit, Failu
         Action::Produce(options) => produce::run(context, options).await,
         Action::Consume(options) => consume::run(context, options).await,
     }
+}
+
+/// Warns if this program or a broker is a debug build. A broker that hides its configs is not reported.
+async fn warn_of_debug_builds(out: Out, client: &Client) -> Result<(), Failure> {
+    const ADVICE: &str = "not for measuring speed; use `cargo build --release`";
+    if cfg!(debug_assertions) {
+        out.warn(&format!("logctl is a debug build, {ADVICE}"));
+    }
+    let admin = client.admin();
+    let brokers = admin.describe_cluster().await?.brokers;
+    let configs = brokers.iter().map(|broker| {
+        let config = admin.broker_setting(broker.id, "logd.debug.build");
+        tokio::time::timeout(DESCRIBE_TIMEOUT, config)
+    });
+    for (broker, config) in brokers.iter().zip(join_all(configs).await) {
+        if let Ok(Ok(Some(config))) = config
+            && config.value.as_deref() == Some("true")
+        {
+            out.warn(&format!("broker {} is a debug build, {ADVICE}", broker.id));
+        }
+    }
+    Ok(())
 }
 
 /// Whether client and brokers share a machine, and so its CPUs.

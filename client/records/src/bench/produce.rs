@@ -113,6 +113,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     };
     let client = context.connect_to_store().await?;
     let topic = prepare(&client.admin(), &options).await?;
+    super::warn_of_debug_builds(context.out, &client).await?;
     let loopback = super::is_loopback(&client).await?;
     let producer = producer(context, &client, &options);
     warm_up(&producer, &topic, &options).await?;

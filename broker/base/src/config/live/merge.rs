@@ -11,10 +11,11 @@ use std::collections::BTreeMap;
 
 /// What a broker reports that is not a setting: some is found out at the start, some follows from
 /// settings.
-const DERIVED: [&str; 7] = [
+const DERIVED: [&str; 8] = [
     "advertised.listeners",
     "broker.id",
     "listeners",
+    "logd.debug.build",
     "logd.operators.address",
     "logd.s3.endpoint",
     "logd.zookeeper.address",
