@@ -3,7 +3,8 @@
 //! Tools contact every listed broker and wait for each, so unreachable ones are omitted, like Kafka's fenced
 //! brokers. A broker omits another only while it reaches a majority, itself included, and none of its peers
 //! reaches that one. An isolated broker therefore omits none, which matters because clients keep the last
-//! response. A broker that is named as a leader is always listed.
+//! response. A broker that is named as a leader is always listed, and one that was just lost stays listed for
+//! librdkafka (`kafka/src/api/metadata.rs`).
 
 use super::metadata_client::MetadataClient;
 use logd_proto::collect::CollectBTree;
@@ -11,6 +12,7 @@ use logd_replication::peers::{FailureDetector, PeerState};
 use logd_replication::raft::DiskId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reachability {
@@ -68,6 +70,15 @@ impl BrokerLiveness {
 
     pub(super) fn is_disk_alive(&self, disk: DiskId) -> bool {
         disk == self.metadata.disk() || self.detector.is_alive(disk)
+    }
+
+    /// The brokers whose connection ended less than `age` ago and has not been replaced.
+    pub fn recently_disconnected(&self, age: Duration) -> BTreeSet<i32> {
+        let view = self.metadata.view();
+        let disconnects = self.detector.recent_disconnects(age).into_iter();
+        disconnects
+            .filter_map(|disk| view.node_of(disk))
+            .collect_btree()
     }
 
     /// The brokers that Metadata responses omit.

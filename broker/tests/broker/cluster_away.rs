@@ -55,6 +55,9 @@ async fn a_broker_that_is_down_is_not_named_to_clients_until_it_is_back() {
         )
         .await;
     }
+    let (brokers, partition) = told(&members[0], Some("everywhere")).await;
+    let is_leader = partition.is_some_and(|(_, leader, _)| leader == 3);
+    assert_eq!(brokers.contains(&3), is_leader, "sarama would keep it");
     let none = ErrorCode::LeaderNotAvailable.code();
     until_seen(
         "nobody leads what was there only",

@@ -17,7 +17,7 @@ use super::policy::election::{
     ElectionTimer, Electorate, PreVoteRound, election_intervened, highest_term,
 };
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join, join_all};
+use futures_util::future::{BoxFuture, FutureExt, join, join_all};
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
@@ -216,7 +216,7 @@ impl ElectionTask {
         let mut timers: BTreeMap<(Uuid, i32), ElectionTimer> = BTreeMap::new();
         let permits = Arc::new(Semaphore::new(CONCURRENT_ELECTIONS_MAX));
         let (detector, mut silence) = (self.host.detector(), SilentPeers::default());
-        let mut peers_changed = false;
+        let (mut peers_changed, mut is_repetition) = (false, false);
         loop {
             let now = peer_states.borrow_and_update().clone();
             self.note_restarts(&now, &mut starts);
@@ -228,11 +228,17 @@ impl ElectionTask {
                 .collect_btree();
             timers.retain(|key, _| keys.contains(key));
             let any = !leaderless.is_empty();
+            let mut was_withheld = false;
             if any && self.host.may_vote() {
+                // This pre-vote follows all earlier reports.
+                self.host.leaderless_reported().notified().now_or_never();
                 for part in leaderless.chunks(GROUPS_PER_REQUEST_MAX) {
-                    self.run_pre_vote(part, &now, &mut timers, &permits).await;
+                    was_withheld |= self.run_pre_vote(part, &now, &mut timers, &permits).await;
                 }
             }
+            // A peer that had not noticed the loss of the leader reports when it has. One repetition at a time is
+            // enough, and keeps two brokers with leaderless replicas from waking each other for ever.
+            let may_repeat = !std::mem::take(&mut is_repetition) && was_withheld;
             let silence_changed = async {
                 while silence.update(&now, detector) == silent {
                     tokio::time::sleep(HEARTBEAT_CHECK).await;
@@ -255,7 +261,7 @@ impl ElectionTask {
                     Err(_) => return,
                 },
                 () = silence_changed, if !now.is_empty() => peers_changed = true,
-                // Only while idle: two brokers with leaderless replicas would otherwise keep waking each other.
+                () = self.host.leaderless_reported().notified(), if may_repeat => is_repetition = true,
                 () = reported, if !any => {}
                 () = tokio::time::sleep(interval) => {}
             }
@@ -307,14 +313,15 @@ impl ElectionTask {
             .collect()
     }
 
-    /// Runs one pre-vote for these replicas, and starts the elections that are due.
+    /// Runs one pre-vote for these replicas, and starts the elections that are due. Returns whether a follower
+    /// withheld its vote because it still has a leader.
     async fn run_pre_vote(
         &self,
         leaderless: &[LeaderlessReplica],
         peer_states: &PeerStates,
         timers: &mut BTreeMap<(Uuid, i32), ElectionTimer>,
         permits: &Arc<Semaphore>,
-    ) {
+    ) -> bool {
         let groups: Vec<_> = leaderless.iter().map(LeaderlessReplica::group).collect();
         let is_overdue = |replica: &LeaderlessReplica| {
             let timer = timers.get(&replica.key());
@@ -357,6 +364,8 @@ impl ElectionTask {
                 tokio::spawn(campaign(replica.clone(), permits.clone()));
             }
         }
+        let mut outlooks = responses.iter().flat_map(|(_, all)| &all.outlooks);
+        outlooks.any(|outlook| outlook.led && outlook.last.is_some())
     }
 }
 

@@ -2,7 +2,7 @@
 //! asked.
 
 use super::leaders::LeaderLookup;
-use super::{Context, Services, errors, operations};
+use super::{ClientSoftware, Context, Services, errors, operations};
 use logd_base::access::{Operation, Resource};
 use logd_cluster::{Claim, ClusterState, CreateTopicError, NewTopic, Topic};
 use logd_proto::collect::CollectBTree;
@@ -31,6 +31,11 @@ const AUTO_CREATE_DEADLINE: Duration = Duration::from_secs(5);
 /// How much of that the partitions of new topics have to begin to serve.
 const SERVE_DEADLINE: Duration = Duration::from_secs(4);
 
+/// How long librdkafka is still told of a lost broker that has a replica of a requested topic. If one response names a
+/// successor and omits the old leader, it detaches the partition from both, until it asks again a second later.
+/// Other clients must not be told: sarama keeps the list for minutes, and asks every listed broker for its groups.
+const LOST_BROKER_LISTED_FOR: Duration = Duration::from_secs(5);
+
 pub async fn answer(
     services: Arc<Services>,
     context: Context,
@@ -40,6 +45,9 @@ pub async fn answer(
         None => true,
         Some(topics) => topics.is_empty() && context.version < NULL_MEANS_ALL,
     };
+    let requested = || requested_topic_ids(&services, &context, &request);
+    let leadership = &services.cluster.leadership;
+    leadership.wait_for_elections(requested).await;
     let (mut topics, mut missing) = (Vec::new(), Vec::new());
     let lookup = LeaderLookup::new(&services);
     if all {
@@ -61,7 +69,12 @@ pub async fn answer(
             }
         }
     }
-    let away = lookup.unreachable;
+    let mut away = lookup.unreachable;
+    if context.software == ClientSoftware::Librdkafka && !all && !away.is_empty() {
+        let liveness = &services.cluster.liveness;
+        let lost = liveness.recently_disconnected(LOST_BROKER_LISTED_FOR);
+        away.retain(|node| !(lost.contains(node) && has_replica(&topics, *node)));
+    }
     if !missing.is_empty() {
         let mut new = Vec::new();
         for name in missing {
@@ -101,6 +114,30 @@ pub async fn answer(
             request.include_cluster_authorized_operations,
         ),
     })
+}
+
+/// The topics that the request names and may describe. A request for all topics names none, so listings never wait.
+fn requested_topic_ids(
+    services: &Services,
+    context: &Context,
+    request: &MetadataRequest,
+) -> Vec<Uuid> {
+    let view = services.cluster.view();
+    let topics = request.topics.iter().flatten();
+    let topics = topics.filter_map(|topic| match Named::by(topic, context.version) {
+        Named::Id(id) => view.topic_by_id(&id),
+        Named::Name(name) => view.topic(&name),
+        Named::Badly(..) => None,
+    });
+    let permitted =
+        topics.filter(|t| services.may_see(context, Operation::Describe, Resource::topic(&t.name)));
+    let ids: BTreeSet<Uuid> = permitted.map(|topic| topic.id).collect_btree();
+    ids.into_iter().collect()
+}
+
+fn has_replica(topics: &[MetadataResponseTopic], node: i32) -> bool {
+    let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    partitions.any(|partition| partition.replica_nodes.contains(&node))
 }
 
 /// Clients of version 0 look each replica up among the brokers.

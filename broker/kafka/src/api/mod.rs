@@ -8,6 +8,7 @@
 mod acls;
 mod addresses;
 mod audit;
+mod client_software;
 mod cluster;
 mod configs;
 mod delete_records;
@@ -48,6 +49,7 @@ mod users;
 mod versions;
 
 pub use addresses::{internal_address, internal_listener, node_at_internal_address};
+pub use client_software::ClientSoftware;
 pub use dispatch::Api;
 pub(crate) use dispatch::is_pipelined;
 pub use fetch::{CacheLimits as FetchSessionLimits, SessionCounts, Sessions as FetchSessions};
@@ -91,8 +93,8 @@ pub struct Context {
     pub request_bytes: usize,
     /// The version of the connection's last ApiVersions request.
     pub handshake_version: Option<i16>,
-    /// That request named franz-go as the client's software.
-    pub is_franz_go: bool,
+    /// The library that that request named.
+    pub software: ClientSoftware,
 }
 
 /// The outcome of a request.

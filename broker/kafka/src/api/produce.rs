@@ -288,8 +288,9 @@ async fn queue(
             .mirror()
             .on_refused_write(describe_client(context), records);
     }
-    let appending = appending
-        .map_err(|error| ProduceError::append_failed(&error, version, context.is_franz_go))?;
+    let appending = appending.map_err(|error| {
+        ProduceError::append_failed(&error, version, context.software.is_franz_go())
+    })?;
     Ok(PendingBatch {
         appended: None,
         append_time,
@@ -298,7 +299,7 @@ async fn queue(
         partition,
         appending,
         for_all,
-        is_franz_go: context.is_franz_go,
+        is_franz_go: context.software.is_franz_go(),
     })
 }
 

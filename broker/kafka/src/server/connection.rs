@@ -9,7 +9,7 @@
 use super::outbox::Outbox;
 use super::pipeline::{Depth, Pipeline, kind};
 use super::proxy;
-use crate::api::{Answer, Context, Handler};
+use crate::api::{Answer, ClientSoftware, Context, Handler};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, FuturesOrdered, SelectAll, StreamExt, select_all, unfold};
@@ -167,7 +167,7 @@ struct ConnectionState<S, H> {
     id: u64,
     registration: ClientRegistration,
     handshake_version: Option<i16>,
-    is_franz_go: bool,
+    software: ClientSoftware,
     /// The last value of `connection.settings.limits`.
     limits: ConnectionLimits,
     /// All connections share the watch channels. `SelectAll` touches one only when it has changed.
@@ -208,7 +208,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             ),
             id,
             handshake_version: None,
-            is_franz_go: false,
+            software: ClientSoftware::Other,
             limits,
             changes: select_all([
                 changes_of(&connection.stopping),
@@ -429,12 +429,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             version,
             request_bytes,
             handshake_version: self.handshake_version,
-            is_franz_go: self.is_franz_go,
+            software: self.software,
         };
         let mut timer = handler.request_timer(&context);
         let request = timer.measure(|| Request::decode(api, version, body))?;
         if let Request::ApiVersions(request) = &request {
-            self.is_franz_go = request.client_software_name.as_str() == "kgo";
+            self.software = ClientSoftware::of(
+                &request.client_software_name,
+                &request.client_software_version,
+            );
         }
         if api == ApiKey::Produce {
             self.has_produce_quota = timer.has_quota() || handler.has_produce_quota(&context);

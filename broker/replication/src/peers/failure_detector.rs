@@ -121,6 +121,8 @@ impl Heartbeats {
 pub struct FailureDetector {
     states: watch::Sender<PeerStates>,
     peers: Arc<RwLock<BTreeMap<DiskId, Heartbeats>>>,
+    /// When the connection to a live peer ended, for each peer that has not responded since.
+    disconnects: Arc<RwLock<BTreeMap<DiskId, Instant>>>,
     own_disk_is_slow: Arc<AtomicBool>,
     own_disk_is_stalled: Arc<AtomicBool>,
     heartbeats_suspended: Arc<AtomicBool>,
@@ -174,6 +176,10 @@ impl FailureDetector {
 
     /// Returns the previous state.
     pub fn set_state(&self, disk: DiskId, state: &PeerState) -> Option<PeerState> {
+        match state {
+            PeerState::Alive { .. } => _ = self.disconnects.write().remove(&disk),
+            PeerState::Unknown | PeerState::Dead { .. } => self.record_disconnect(disk),
+        }
         let mut previous = None;
         self.states.send_if_modified(|states| {
             previous = states.insert(disk, state.clone());
@@ -182,8 +188,24 @@ impl FailureDetector {
         previous
     }
 
+    /// Records that the connection to a peer has ended. Its state changes only once a new connection has failed.
+    pub(super) fn record_disconnect(&self, disk: DiskId) {
+        if self.is_alive(disk) {
+            let mut disconnects = self.disconnects.write();
+            disconnects.entry(disk).or_insert_with(Instant::now);
+        }
+    }
+
+    /// The peers whose connection ended less than `age` ago and has not been replaced.
+    pub fn recent_disconnects(&self, age: Duration) -> Vec<DiskId> {
+        let disconnects = self.disconnects.read();
+        let recent = disconnects.iter().filter(|(_, at)| at.elapsed() < age);
+        recent.map(|(disk, _)| *disk).collect()
+    }
+
     /// Drops the states of disks that are no longer peers. Their leases expire as usual.
     pub(super) fn retain(&self, is_peer: impl Fn(DiskId) -> bool) {
+        self.disconnects.write().retain(|disk, _| is_peer(*disk));
         self.states.send_if_modified(|states| {
             let before = states.len();
             states.retain(|disk, _| is_peer(*disk));
@@ -466,6 +488,32 @@ impl SilentPeers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_disconnect_counts_from_the_end_of_the_connection_until_the_peer_responds() {
+        let (detector, age) = (FailureDetector::default(), Duration::from_secs(1));
+        let dead = |why: &str| PeerState::Dead { why: why.into() };
+        let alive = PeerState::Alive {
+            connection: 1,
+            start: 1,
+            features: 1,
+            encrypted: false,
+        };
+        detector.set_state(2, &dead("never reached"));
+        assert!(detector.recent_disconnects(age).is_empty());
+
+        detector.set_state(2, &alive);
+        detector.record_disconnect(2);
+        for why in ["reset", "refused"] {
+            assert_eq!(detector.recent_disconnects(age), [2]);
+            tokio::time::advance(age / 2).await;
+            detector.set_state(2, &dead(why));
+        }
+        assert!(detector.recent_disconnects(age).is_empty());
+
+        detector.set_state(2, &alive);
+        assert!(detector.recent_disconnects(age * 10).is_empty());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn heartbeats_and_leases_expire() {

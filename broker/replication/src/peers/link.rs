@@ -225,6 +225,7 @@ impl LinkTask {
     }
 
     fn disconnect(&self, why: &str) {
+        self.detector.record_disconnect(self.sender.to);
         *self.sender.streams.write() = Err(why.to_owned());
     }
 

@@ -2,9 +2,12 @@
 
 use crate::harness::BROKERS;
 use crate::harness::faults::Fault;
+use crate::harness::net::GOOD_LINKS;
 use crate::harness::seeds::{each_seed, seeds};
-use crate::harness::topics::PARTITIONS;
+use crate::harness::topics::{PARTITIONS, partition_key};
 use crate::harness::world::World;
+use logd_proto::Uuid;
+use std::time::Duration;
 
 /// Five seconds for the brokers, and up to four for a simulated client's timeout and its search for the leader.
 const GAP_MAX_MS: u64 = 9_000;
@@ -194,4 +197,68 @@ fn a_partition_is_founded_without_its_founder() {
     world.longest_gap(GAP_MAX_MS + 1_000, GAP_MAX_MS).unwrap();
     world.heal();
     world.settle().unwrap();
+}
+
+/// Ends a leader's process while clients write. Returns the longest time for which a survivor held a request for
+/// metadata that arrived as soon as the survivor had lost its connection.
+fn longest_hold(seed: u64, is_graceful: bool) -> Result<u64, String> {
+    let mut world = start(seed, false);
+    let topics: Vec<_> = (0..PARTITIONS)
+        .map(|partition| Uuid::from_bytes(partition_key(partition).topic))
+        .collect();
+    world.net.quality = GOOD_LINKS;
+    play(world, |world| {
+        world.warm_up()?;
+        let is_leader = |broker: &usize| {
+            let replica = world.brokers[*broker].partition(0);
+            replica.is_some_and(|replica| replica.leadership().serving)
+        };
+        let victim = (0..BROKERS).find(is_leader).ok_or("no leader")?;
+        let node = world.node_id(victim);
+        let request = |survivor: usize| {
+            let topics = topics.clone();
+            world.brokers[survivor].spawn(move |member| async move {
+                let cluster = &member.cluster;
+                let disconnected = || cluster.liveness.recently_disconnected(Duration::MAX);
+                while !disconnected().contains(&node) {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+                let arrived = tokio::time::Instant::now();
+                let requested = || topics.clone();
+                cluster.leadership.wait_for_elections(requested).await;
+                let mut claims = topics.iter().filter_map(|t| cluster.leaders.get(t, 0));
+                match claims.any(|claim| claim.node == node) {
+                    true => Err("a response names the lost leader".to_owned()),
+                    false => Ok(arrived.elapsed().as_millis() as u64),
+                }
+            })
+        };
+        let survivors = (0..BROKERS).filter(|broker| *broker != victim);
+        let mut responses: Vec<_> = survivors.map(request).collect();
+        match is_graceful {
+            true => world.inject(Fault::Stop { broker: victim }),
+            false => world.kill(victim),
+        }
+        world.step_until("the responses", |_| responses.iter().all(|r| !r.is_empty()))?;
+        let mut holds = responses
+            .iter_mut()
+            .map(|r| r.try_recv().expect("an output"));
+        holds.try_fold(0, |longest, hold| Ok(hold?.max(longest)))
+    })
+}
+
+/// The pause between two scans for leaderless replicas is 300 ms.
+#[test]
+fn after_a_crash_metadata_waits_for_elections_that_wait_for_no_timer() {
+    for (seed, hold) in each_seed(seeds(12), |seed| longest_hold(seed, false)) {
+        println!("seed {seed}: {hold:?}");
+        assert!(matches!(hold, Ok(1..300)), "seed {seed}: {hold:?}");
+    }
+}
+
+#[test]
+fn metadata_does_not_wait_after_a_graceful_stop() {
+    for (seed, hold) in each_seed(seeds(4), |seed| longest_hold(seed, true)) {
+        assert_eq!(hold, Ok(0), "seed {seed}");
+    }
 }

@@ -315,7 +315,7 @@ mod tests {
             version,
             request_bytes: 100,
             handshake_version: None,
-            is_franz_go: false,
+            software: crate::api::ClientSoftware::Other,
         }
     }
 

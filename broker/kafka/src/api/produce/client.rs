@@ -46,7 +46,7 @@ mod tests {
                 version,
                 request_bytes: 0,
                 handshake_version,
-                is_franz_go: false,
+                software: crate::api::ClientSoftware::Other,
             };
             assert_eq!(retry_behavior(&context), expected, "{handshake_version:?}");
         }
