@@ -2,7 +2,7 @@
 
 use crate::shard::{Content, Encoded, Millis, Write};
 use bytes::Bytes;
-use logd_proto::record_batch::{BatchBuilder, BuildError};
+use logd_proto::record_batch::{BatchBuilder, BuildError, HEADER_BYTES};
 use logd_replication::partition::WriteClass;
 use std::collections::VecDeque;
 
@@ -67,7 +67,8 @@ fn estimated_size(content: &Content) -> usize {
 }
 
 fn encode<T>(writes: &[Write<T>], now: Millis, bytes_max: usize) -> Result<Bytes, BuildError> {
-    let mut batch = BatchBuilder::new();
+    let size: usize = writes.iter().map(|w| estimated_size(&w.content)).sum();
+    let mut batch = BatchBuilder::with_buffer(Vec::with_capacity(HEADER_BYTES + size));
     match writes.first().map(|write| &write.content) {
         Some(Content::Marker(producer, marker)) => return marker.batch(*producer, now),
         Some(Content::Transactional((id, epoch), _)) => {

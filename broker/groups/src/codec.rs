@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use logd_proto::consumer_group_records::ConsumerRecord;
 use logd_proto::offsets_topic::{
-    GroupValue, Key, MemberValue, OffsetKey, OffsetValue, OffsetsRecordError,
+    GroupValue, Key, MemberValue, OffsetRecordEncoder, OffsetValue, OffsetsRecordError,
 };
 use logd_proto::{StrBytes, Uuid};
 
@@ -17,20 +17,30 @@ use logd_coordinator::Encoded;
 use crate::event::{Millis, Name};
 use crate::record::{CommittedOffset, GroupRecord, MemberRecord, Record};
 
-pub(super) fn encode(group: &Name, record: &Record) -> Encoded {
+/// The offsets among `records` share one buffer.
+pub(super) fn encode(group: &Name, records: &[Record]) -> Vec<Encoded> {
+    let size = |record: &Record| match record {
+        Record::Offset { topic, value, .. } => {
+            let metadata = value.as_ref().map_or(0, |value| value.metadata.len());
+            OffsetRecordEncoder::RECORD_OVERHEAD + group.len() + topic.len() + metadata
+        }
+        Record::Group(_) | Record::Consumer(_) => 0,
+    };
+    let mut offsets = OffsetRecordEncoder::with_capacity(records.iter().map(size).sum());
+    let encode = |record| encode_record(group, record, &mut offsets);
+    records.iter().map(encode).collect()
+}
+
+fn encode_record(group: &Name, record: &Record, offsets: &mut OffsetRecordEncoder) -> Encoded {
     match record {
         Record::Offset {
             topic,
             partition,
             value,
         } => {
-            let key = Key::Offset(OffsetKey {
-                group: text(group),
-                topic: text(topic),
-                partition: *partition,
-            });
-            let value = value.as_ref().map(|value| offset_value(value).encode());
-            (key.encode(), value)
+            let key = offsets.key(group, topic, *partition);
+            let value = value.as_ref().map(|v| offsets.value(&offset_value(v)));
+            (key, value)
         }
         Record::Group(value) => {
             let value = value.as_ref().map(|value| group_value(value).encode());

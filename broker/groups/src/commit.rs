@@ -186,7 +186,7 @@ pub(super) fn validate_offsets(
     let expire_time = commit
         .retention
         .map(|retention| now.saturating_add(retention));
-    let mut change = OffsetChange::new();
+    let mut change = OffsetChange::with_capacity(commit.offsets.len());
     let verdicts = commit
         .offsets
         .into_iter()

@@ -423,13 +423,13 @@ impl GroupShard {
                     records,
                     staged_by,
                 } => {
-                    let records = records.iter().map(|record| codec::encode(id, record));
+                    let records = codec::encode(id, &records);
                     self.writes.push(Write {
                         class: WriteClass::Essential,
                         token: Written::Of(id.clone(), token),
                         content: match staged_by {
-                            Some(producer) => Content::Transactional(producer, records.collect()),
-                            None => Content::Plain(records.collect()),
+                            Some(producer) => Content::Transactional(producer, records),
+                            None => Content::Plain(records),
                         },
                     });
                 }

@@ -419,3 +419,32 @@ async fn a_new_coordinator_loads_batches_that_are_still_in_memory() {
         assert_eq!(committed(&new_coordinator(), &group).await, Ok(Some(7)));
     }
 }
+
+/// Most clients commit no metadata. If there is some, it is copied.
+#[test]
+fn further_partitions_of_a_commit_allocate_nothing() {
+    const COMMITS: u64 = 50;
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_time().start_paused(true).build().unwrap();
+    let (groups, _log) = runtime.block_on(async { coordinator() });
+    let allocations = |partitions| {
+        let mut request = commit("", -1, "t", 7);
+        let first = request.offsets[0].clone();
+        let offset = |partition| OffsetToCommit {
+            partition,
+            metadata: Name::default(),
+            ..first.clone()
+        };
+        request.offsets = (0..partitions).map(offset).collect();
+        let run = || {
+            for _ in 0..COMMITS {
+                let call = call(&groups, |ticket| Event::Commit(ticket, request.clone()));
+                runtime.block_on(call).unwrap().unwrap();
+            }
+        };
+        run();
+        allocation_counter::measure(run).count_total / COMMITS
+    };
+    let (one, twelve) = (allocations(1), allocations(12));
+    assert!(twelve <= one + 1 && twelve <= 28, "{one} and {twelve}");
+}

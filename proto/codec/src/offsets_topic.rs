@@ -75,12 +75,7 @@ impl Key {
     pub fn encode(&self) -> Bytes {
         let mut out = Gather::message();
         match self {
-            Key::Offset(key) => {
-                out.i16(OFFSET_KEY);
-                out.string(false, &key.group);
-                out.string(false, &key.topic);
-                out.i32(key.partition);
-            }
+            Key::Offset(key) => put_offset_key(&mut out, &key.group, &key.topic, key.partition),
             Key::Group(group) => {
                 out.i16(GROUP_KEY);
                 out.string(false, group);
@@ -89,6 +84,13 @@ impl Key {
         }
         out.into_bytes()
     }
+}
+
+fn put_offset_key(out: &mut Gather, group: &str, topic: &str, partition: i32) {
+    out.i16(OFFSET_KEY);
+    out.string(false, group);
+    out.string(false, topic);
+    out.i32(partition);
 }
 
 fn read_key(reader: &mut Reader) -> Result<Key, ReadError> {
@@ -148,6 +150,12 @@ impl OffsetValue {
 
     /// Writes the value of an offset record.
     pub fn encode(&self) -> Bytes {
+        let mut out = Gather::message();
+        self.put(&mut out);
+        out.into_bytes()
+    }
+
+    fn put(&self, out: &mut Gather) {
         let flexible = !self.topic_id.is_zero();
         // Version 1 is the only one with a place for an expiry.
         let version = match (flexible, self.expire_timestamp) {
@@ -156,7 +164,6 @@ impl OffsetValue {
             (false, _) => 3,
         };
         let flexible = version == 4;
-        let mut out = Gather::message();
         out.i16(version);
         out.i64(self.offset);
         if version >= 3 {
@@ -168,10 +175,38 @@ impl OffsetValue {
             out.i64(self.expire_timestamp);
         }
         if flexible {
-            out.unsigned_varint(1);
-            out.tag(0, |out| out.uuid(self.topic_id));
+            // One tagged field: tag 0, with 16 bytes.
+            out.own().extend_from_slice(&[1, 0, 16]);
+            out.uuid(self.topic_id);
         }
-        out.into_bytes()
+    }
+}
+
+/// Writes the keys and values of several offset records into one buffer, which they then share.
+#[derive(Debug)]
+pub struct OffsetRecordEncoder(Gather);
+
+impl OffsetRecordEncoder {
+    /// The most that a key and a value take beside their group, topic and metadata.
+    pub const RECORD_OVERHEAD: usize = 54;
+
+    /// The buffer grows if the records take more than `bytes`.
+    pub fn with_capacity(bytes: usize) -> Self {
+        let mut out = Gather::message();
+        out.own().reserve(bytes);
+        Self(out)
+    }
+
+    /// The same bytes as [`Key::encode`].
+    pub fn key(&mut self, group: &str, topic: &str, partition: i32) -> Bytes {
+        put_offset_key(&mut self.0, group, topic, partition);
+        self.0.own().split().freeze()
+    }
+
+    /// The same bytes as [`OffsetValue::encode`].
+    pub fn value(&mut self, value: &OffsetValue) -> Bytes {
+        value.put(&mut self.0);
+        self.0.own().split().freeze()
     }
 }
 
@@ -366,6 +401,28 @@ mod tests {
             commit_timestamp: 1_700_000_000_000,
             expire_timestamp: -1,
             topic_id: Uuid::ZERO,
+        }
+    }
+
+    #[test]
+    fn records_that_share_a_buffer_have_the_same_bytes() {
+        let mut encoder = OffsetRecordEncoder::with_capacity(70);
+        for (id, expire_timestamp, length) in [(0, -1, 0), (7, -1, 20_000), (7, 5, 4)] {
+            let key = Key::Offset(OffsetKey {
+                group: "g".into(),
+                topic: "t".into(),
+                partition: 3,
+            });
+            let value = OffsetValue {
+                topic_id: Uuid::from_bytes([id; 16]),
+                expire_timestamp,
+                metadata: "m".repeat(length).into(),
+                ..offset_value()
+            };
+            let shared = (encoder.key("g", "t", 3), encoder.value(&value));
+            assert_eq!(shared, (key.encode(), value.encode()));
+            let overhead = shared.0.len() + shared.1.len() - 2 - length;
+            assert!(overhead <= OffsetRecordEncoder::RECORD_OVERHEAD);
         }
     }
 

@@ -79,10 +79,8 @@ impl Journal {
     }
 
     pub(super) fn size_of(&self, records: &[Record]) -> usize {
-        let encoded = records
-            .iter()
-            .map(|record| codec::encode(&self.group_id, record));
-        encoded
+        codec::encode(&self.group_id, records)
+            .into_iter()
             .map(|(key, value)| RECORD_OVERHEAD + key.len() + value.map_or(0, |v| v.len()))
             .sum()
     }

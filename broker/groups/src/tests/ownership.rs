@@ -159,7 +159,7 @@ impl Client {
 /// Keeps the latest value of each key, through the codec and in an order that is not the log's.
 fn compact(log: &mut Vec<Entry>) {
     let encoded = log.drain(..).map(|entry| match entry {
-        Entry::Record(record, _) => codec::encode(&"g".into(), &record),
+        Entry::Record(record, _) => codec::encode(&"g".into(), &[record]).remove(0),
         Entry::End(..) => unreachable!(),
     });
     let latest: BTreeMap<_, _> = encoded.collect();

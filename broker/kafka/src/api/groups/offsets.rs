@@ -66,20 +66,19 @@ impl Topics for ClusterState {
     }
 }
 
-/// What a request commits, and what it is told of the rest.
-pub(super) struct Weighed {
-    pub commit: Commit,
+/// A commit's response, until the group has decided about the offsets that passed validation.
+pub(super) struct PendingCommit {
     asked: Vec<Asked>,
 }
 
-impl Weighed {
-    /// `by_id`: the request names topics by their ids.
-    pub fn new(
+impl PendingCommit {
+    /// Also returns what the group is to commit. `by_id`: the request names topics by their ids.
+    pub fn validate(
         topics: &impl Topics,
         mut readable: Question<'_>,
         request: OffsetCommitRequest,
         by_id: bool,
-    ) -> Self {
+    ) -> (Self, Commit) {
         let known: Vec<Known> = request
             .topics
             .iter()
@@ -97,14 +96,12 @@ impl Weighed {
                 (!topics.has_partition(id, index)).then_some(ErrorCode::UnknownTopicOrPartition)
             }
         };
-        Self {
-            commit: commit_event(&request, &known, refusal),
-            asked: places(request.topics, known, refusal),
-        }
+        let commit = commit_event(&request, &known, refusal);
+        let asked = places(request.topics, known, refusal);
+        (Self { asked }, commit)
     }
 
-    /// The answer, given what the group says of those that it was asked about.
-    pub fn answer(self, verdicts: Verdicts) -> OffsetCommitResponse {
+    pub fn into_response(self, verdicts: Verdicts) -> OffsetCommitResponse {
         committed(self.asked, verdicts)
     }
 }
@@ -117,14 +114,11 @@ pub async fn commit(
     let topics = services.cluster.view();
     let readable = services.question(context, Operation::Read, Kind::Topic);
     let (group, by_id) = (request.group_id.clone(), context.version >= TOPIC_IDS_SINCE);
-    let weighed = Weighed::new(&*topics, readable, request, by_id);
-    let submitted = if weighed.commit.offsets.is_empty() {
+    let (pending, mut commit) = PendingCommit::validate(&*topics, readable, request, by_id);
+    commit.supports_member_epoch = context.version >= MEMBER_EPOCH_SINCE;
+    let submitted = if commit.offsets.is_empty() {
         None
     } else {
-        let commit = Commit {
-            supports_member_epoch: context.version >= MEMBER_EPOCH_SINCE,
-            ..weighed.commit.clone()
-        };
         let event = |ticket| Event::Commit(ticket, commit);
         Some(services.groups.submit(&group, event).await)
     };
@@ -133,7 +127,7 @@ pub async fn commit(
             Some(submitted) => outcome(submitted).await,
             None => Ok(Vec::new()),
         };
-        weighed.answer(verdicts)
+        pending.into_response(verdicts)
     }
 }
 
@@ -156,7 +150,10 @@ fn commit_event(
     known: &[Known],
     refusal: impl Fn(&Known, i32) -> Option<ErrorCode>,
 ) -> Commit {
-    let mut offsets = Vec::new();
+    let requested = request.topics.iter().zip(known);
+    let count =
+        requested.map(|(topic, known)| known.as_ref().map_or(0, |_| topic.partitions.len()));
+    let mut offsets = Vec::with_capacity(count.sum());
     for (topic, known) in request.topics.iter().zip(known) {
         let Ok((name, id)) = known else { continue };
         let there = topic.partitions.iter();
@@ -174,13 +171,15 @@ fn commit_event(
 }
 
 fn offset(topic: &Name, id: &Uuid, at: &OffsetCommitRequestPartition) -> OffsetToCommit {
+    // The default name allocates nothing.
+    let metadata = at.committed_metadata.as_ref().filter(|m| !m.is_empty());
     OffsetToCommit {
         topic: topic.clone(),
         topic_id: id.to_bytes(),
         partition: at.partition_index,
         offset: at.committed_offset,
         leader_epoch: at.committed_leader_epoch,
-        metadata: at.committed_metadata.as_ref().map(name).unwrap_or_default(),
+        metadata: metadata.map(name).unwrap_or_default(),
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::super::Services;
 use super::super::permission::Question;
-use super::offsets::Weighed;
+use super::offsets::PendingCommit;
 use super::outcome;
 use logd_coordinator::Producer;
 use logd_groups::{OFFSETS_TOPIC, Refusal, Staged};
@@ -107,17 +107,19 @@ pub(in crate::api) async fn commit(
 ) -> Result<TxnOffsetCommitResponse, Refused> {
     let group = &*request.group_id;
     let topics = services.cluster.view();
-    let weighed = Weighed::new(
+    let (pending, commit) = PendingCommit::validate(
         &*topics,
         readable,
         plain(request),
         version >= TOPIC_IDS_SINCE,
     );
-    if weighed.commit.offsets.is_empty() {
-        return Ok(in_transaction(weighed.answer(Ok(Vec::new()))));
+    if commit.offsets.is_empty() {
+        return Ok(in_transaction(pending.into_response(Ok(Vec::new()))));
     }
     if group.is_empty() {
-        return Ok(in_transaction(weighed.answer(Err(Refusal::InvalidGroupId))));
+        return Ok(in_transaction(
+            pending.into_response(Err(Refusal::InvalidGroupId)),
+        ));
     }
     let producer: Producer = (request.producer_id, request.producer_epoch);
     let away = Refused::Group(ErrorCode::NotCoordinator);
@@ -133,7 +135,7 @@ pub(in crate::api) async fn commit(
     };
     let round = services.transactions.verify_partition(&verify).await;
     let staged = Staged {
-        commit: weighed.commit.clone(),
+        commit,
         producer,
         round: round.map_err(Refused::Transaction)?,
         epoch,
@@ -148,7 +150,7 @@ pub(in crate::api) async fn commit(
         }
         verdicts => verdicts,
     };
-    Ok(in_transaction(weighed.answer(verdicts)))
+    Ok(in_transaction(pending.into_response(verdicts)))
 }
 
 /// Who refuses a request as a whole.
