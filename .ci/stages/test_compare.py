@@ -182,6 +182,25 @@ class CompareTest(unittest.TestCase):
         for row in "all replicas / synced appends", "anonymous RSS per replica":
             self.assertIn(row, self.log.read_text())
 
+    def test_sustained_streams(self):
+        stream = {"producers": 2, "readers": 2}
+        common = {"durationSeconds": 2, "topicConfig": {"retention.ms": 3600000}}
+        paced = self.workload(name="paced", stream=stream, rateOf={"workload": "highest", "share": 0.1}, coldBacklogGB=0.002, **common)
+        self.start(self.logd, paced)
+        self.expect_exit(1, "select that workload too")
+
+        self.start(self.logd, paced, self.workload(name="highest", stream=stream | {"lagMax": 1000}, **common))
+        self.expect_exit(0, "paced: latency p99.9, ms")
+        highest, beside = (trial["measurements"][0] for trial in self.trials())
+        self.assertEqual(beside["offered_rate"], max(1, int(highest["records_per_second"] * 0.1)))
+        self.assertEqual(beside["acknowledged"] + beside["unsent"], 2 * beside["offered_rate"])
+        self.assertGreater(beside["bulk_bytes_per_second"], 0)
+        for measurement in highest, beside:
+            self.assertEqual(sum(second["records"] for second in measurement["seconds"]), 2 * measurement["acknowledged"])
+            self.assertEqual(measurement["deleted_records"], 0)
+        self.assertEqual(len(list(self.out.glob("*-by-time.svg"))), 2)
+        self.assertIn("warning: logd-bench is a debug build", self.log.read_text())
+
     def test_launch_stops_restarted_brokers(self):
         launch = [args.bench, "launch", self.logd, "--brokers=3", f"--data-dir={self.data}", f"--out={self.out}"]
         self.spawn([*launch, "--", "scale", "--replicas=3", "--partitions=3", "--idle=0"], {})

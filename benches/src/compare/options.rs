@@ -6,6 +6,9 @@ use anyhow::{Context, Result, bail, ensure};
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
+/// With the default of five minutes, retention would hardly run during a trial.
+const RETENTION_CHECK_MS: &str = "5000";
+
 #[derive(clap::Args)]
 pub struct Options {
     /// YAML files or built-in workloads: sync-producers, partitions-100, partitions-1000, replicated-100,
@@ -14,7 +17,8 @@ pub struct Options {
     /// beside-cold-consumer, partitions-10000, queue-4-on-1, queue-4-on-12,
     /// queue-100-on-1, queue-100-on-12, queue-latency (these five together: queues), keyed-stream, steady-stream,
     /// fan-out, transactions, commits, wide-consumers, wide-consumers-no-sessions, metadata, end-offsets (these nine
-    /// together: applications), wide-consumers-1000, wide-consumers-10000, or all
+    /// together: applications), wide-consumers-1000, wide-consumers-10000, sustained-rate, sustained-latency,
+    /// sustained-backlog (these three together: sustained), or all
     #[arg(value_name = "WORKLOAD", default_values = ["small-batches", "load-sweep"])]
     workloads: Vec<String>,
     /// TLS and login for a remote system: a file with librdkafka's security.protocol, ssl.* and sasl.* properties
@@ -57,7 +61,7 @@ pub struct Options {
 pub struct ClusterOptions {
     /// A system to measure; repeat for each. KIND is logd, logd:PATH, kafka, kafka-sync (fsync on every append) or
     /// remote:HOST:PORT,... The first system is compared with each of the others. The default is logd and kafka, and
-    /// for the headline workloads also kafka-sync
+    /// for headline and sustained also kafka-sync
     #[arg(long = "system", value_name = "[NAME=]KIND")]
     systems: Vec<SystemSpec>,
     /// A broker setting for one system, such as logd:limits.requests_in_flight=64 or kafka:num.io.threads=4
@@ -88,11 +92,32 @@ impl Options {
             workload.duration_seconds = self.duration.unwrap_or(workload.duration_seconds);
             workload.warmup_seconds = self.warmup.unwrap_or(workload.warmup_seconds);
         }
+        for workload in &workloads {
+            let Some(rate) = &workload.rate_of else {
+                continue;
+            };
+            let is_source = |other: &Workload| {
+                other.name == rate.workload
+                    && other.brokers == workload.brokers
+                    && other.rate_of.is_none()
+                    && matches!(other.traffic, Traffic::Stream(_))
+            };
+            ensure!(
+                workloads.iter().any(is_source),
+                "{} takes its rate from {:?}; select that workload too. It must be a stream on the same brokers, without rateOf",
+                workload.name,
+                rate.workload
+            );
+        }
         Ok(workloads)
     }
 
     pub fn configured_systems(&self, workloads: &[Workload]) -> Result<Vec<SystemSpec>> {
-        let defaults: &[&str] = match self.workloads.iter().any(|name| name == "headline") {
+        let defaults: &[&str] = match self
+            .workloads
+            .iter()
+            .any(|name| name == "headline" || name == "sustained")
+        {
             true => &["logd", "kafka", "kafka-sync"],
             false => &["logd", "kafka"],
         };
@@ -103,6 +128,17 @@ impl Options {
                     && workloads.iter().any(Workload::measures_write_rate)),
             "--disk-baseline needs a local first system, and a saturating workload such as large-batches"
         );
+        if workloads.iter().any(Workload::has_retention) {
+            for system in &mut systems {
+                let key = match system.kind {
+                    SystemKind::Logd(_) => "storage.retention_check_interval_ms",
+                    SystemKind::Kafka => "log.retention.check.interval.ms",
+                    SystemKind::Remote(_) => continue,
+                };
+                let interval = system.settings.entry(key.into());
+                interval.or_insert_with(|| RETENTION_CHECK_MS.into());
+            }
+        }
         let is_paced = |w: &Workload| matches!(w.traffic, Traffic::Paced { .. });
         for argument in &self.client_configs {
             let flag = format!("--client-config {argument}");

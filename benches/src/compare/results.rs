@@ -76,6 +76,21 @@ pub struct LoadStats {
     pub anonymous_kb_per_replica: Option<f64>,
     /// In a Metadata response, including those of internal topics.
     pub partitions_listed: Option<usize>,
+    /// The records that retention has deleted since the topics were created.
+    pub deleted_records: Option<i64>,
+    /// When a stream's first second began, to find its pauses in the brokers' logs.
+    pub started_at: Option<String>,
+    /// What a stream's readers observed in each second.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub seconds: Vec<Second>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Second {
+    /// The records that arrived, summed over the readers.
+    pub records: u64,
+    /// The highest latency of the records that were due, so that a stall shows in each of its seconds.
+    pub latency_max_ms: f64,
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]

@@ -14,6 +14,7 @@ use super::warmup::WarmupProgress;
 use super::workload::{Stream, Traffic, Workload};
 use super::{stages, trial};
 use crate::broker::turns;
+use crate::report::Rounds;
 use anyhow::{Context, Result};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,6 +88,8 @@ impl<'a> Runner<'a> {
                 .collect();
             let pass_seconds = self.options.cluster_warmup / workloads.len() as f64;
             for (number, stage) in stages::of(&workloads).iter().enumerate() {
+                let stage: Vec<_> = stage.iter().filter_map(|w| self.with_rate(w)).collect();
+                let stage = &Vec::from_iter(&stage);
                 for (index, system) in systems.iter().enumerate() {
                     let prepare = async {
                         if number == 0 {
@@ -113,6 +116,33 @@ impl<'a> Runner<'a> {
             self.remove_clusters().await;
         }
         Ok(())
+    }
+
+    /// Resolves `rateOf`, also in the results. Records a failure if the first system has no figure to take it from.
+    fn with_rate(&mut self, workload: &Workload) -> Option<Workload> {
+        let mut workload = workload.clone();
+        let (Some(of), Traffic::Stream(stream)) = (&workload.rate_of, &mut workload.traffic) else {
+            return Some(workload);
+        };
+        let (first, mut rates) = (&self.results.systems[0].name, Rounds::default());
+        for trial in &self.results.trials {
+            if trial.system == *first && trial.workload == of.workload {
+                rates.push(trial.measurements[0].load.records_per_second);
+            }
+        }
+        if rates.range().is_none() {
+            let message = format!(
+                "{} is skipped: {first} has no result of {}",
+                workload.name, of.workload
+            );
+            self.log(&message);
+            self.results.failures.push(message);
+            return None;
+        }
+        stream.rate = Some(((rates.median() * of.share) as u32).max(1));
+        let mut saved = self.results.workloads.iter_mut();
+        *saved.find(|saved| saved.name == workload.name)? = workload.clone();
+        Some(workload)
     }
 
     pub async fn shut_down(mut self) -> Results {

@@ -5,19 +5,22 @@ use std::collections::BTreeMap;
 
 /// The workloads that create topics for each trial come first. Those that keep their topics share them within a stage,
 /// so each number of topics and partitions has a stage of its own. Streams precede other operations: they warm
-/// a JVM more, and the internal topics of groups and transactions would add to their cost.
+/// a JVM more, and the internal topics of groups and transactions would add to their cost. Workloads whose rate
+/// depends on another's result come last.
 pub fn of<'a>(workloads: &[&'a Workload]) -> Vec<Vec<&'a Workload>> {
     let mut stages = BTreeMap::<_, Vec<_>>::new();
     for &workload in workloads {
         let shape = (workload.partitions(), workload.topics);
         let key = workload.keeps_topics().then_some(shape);
-        stages.entry(key).or_default().push(workload);
+        stages
+            .entry((workload.rate_of.is_some(), key))
+            .or_default()
+            .push(workload);
     }
     let mut stages: Vec<_> = stages.into_values().collect();
     stages.sort_by_key(|stage| {
-        stage
-            .iter()
-            .any(|w| matches!(w.traffic, Traffic::Operations(_)))
+        let is_operation = |w: &&Workload| matches!(w.traffic, Traffic::Operations(_));
+        (stage[0].rate_of.is_some(), stage.iter().any(is_operation))
     });
     stages
 }

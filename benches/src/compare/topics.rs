@@ -4,7 +4,7 @@ use super::endpoint::Endpoint;
 use super::wait;
 use anyhow::{Context, Result, ensure};
 use logd_client::{Client, NewTopic, OffsetAt, PartitionInfo};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 pub struct Topics {
     pub endpoint: Endpoint,
@@ -65,11 +65,22 @@ impl Topics {
 
     /// Creates the topics, and waits until all replicas are in sync and all leaders serve requests.
     pub async fn create(&self, replication_factor: u32) -> Result<()> {
+        self.create_with(replication_factor, &BTreeMap::new()).await
+    }
+
+    pub async fn create_with(
+        &self,
+        replication_factor: u32,
+        config: &BTreeMap<String, String>,
+    ) -> Result<()> {
         let admin = self.client.admin();
         for name in &self.names {
             let topic = NewTopic::new(name)
                 .partitions(self.partitions_per_topic as i32)
                 .replicas(replication_factor as i16);
+            let topic = config
+                .iter()
+                .fold(topic, |topic, (key, value)| topic.config(key, value));
             admin
                 .create_topic(&topic)
                 .await
@@ -115,6 +126,14 @@ impl Topics {
                 end.offset.context("no end offset")?;
         }
         Ok(offsets)
+    }
+
+    /// The number of records that retention has deleted.
+    pub async fn deleted_records(&self) -> Result<i64> {
+        let admin = self.client.admin();
+        let starts = admin.offsets(&self.partitions(), OffsetAt::Start).await?;
+        let starts = starts.iter().map(|s| s.offset.context("no start offset"));
+        starts.sum()
     }
 
     pub async fn delete(&self) -> Result<()> {

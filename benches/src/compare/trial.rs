@@ -5,7 +5,7 @@
 use super::cluster::Cluster;
 use super::disk::{self, DiskChecks};
 use super::load::{
-    LoadContext, OperationLoad, PacedLoad, QueueConsumers, SaturatingLoad, StreamLoad,
+    ColdBacklog, LoadContext, OperationLoad, PacedLoad, QueueConsumers, SaturatingLoad, StreamLoad,
 };
 use super::results::{LoadStats, Measurement, Trial};
 use super::shortage::cpu_shortage;
@@ -39,6 +39,10 @@ pub async fn run(
         measurements: Vec::new(),
         settle_limit: checks.settle_limit,
         caveats: Vec::new(),
+    };
+    let backlog = match workload.cold_backlog_bytes {
+        Some(bytes) => Some(Box::pin(ColdBacklog::write(cluster, workload, bytes)).await?),
+        None => None,
     };
     if checks.settle_first {
         meter.settle_disk(cluster).await?;
@@ -123,7 +127,28 @@ pub async fn run(
         (Traffic::Stream(stream), _) => {
             let mut load = StreamLoad::connect(&context, *stream).await?;
             load.run(warmup).await?;
-            meter.measure(load.run(duration)).await?;
+            let read_backlog = async {
+                match &backlog {
+                    Some(backlog) => backlog.read(duration).await.map(Some),
+                    None => Ok(None),
+                }
+            };
+            let both = async {
+                let (stats, bulk_bytes_per_second) =
+                    tokio::try_join!(load.run(duration), read_backlog)?;
+                Ok(LoadStats {
+                    bulk_bytes_per_second,
+                    ..stats
+                })
+            };
+            meter.measure(Box::pin(both)).await?;
+            if meter.measurements[0].load.unsent > 0 {
+                meter.caveats.push("fell behind".into());
+            }
+            if workload.has_retention() {
+                meter.measurements[0].load.deleted_records =
+                    Some(meter.topics.deleted_records().await?);
+            }
             load.finish().await?
         }
         (Traffic::Operations(operations), _) => {

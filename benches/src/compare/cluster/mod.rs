@@ -200,7 +200,9 @@ impl Cluster {
             workload.partitions_per_topic,
         ));
         self.topics.borrow_mut().push(topics.clone());
-        topics.create(workload.replication_factor()).await?;
+        topics
+            .create_with(workload.replication_factor(), &workload.topic_config)
+            .await?;
         usage::settle(&self.pids()).await?;
         Ok(topics)
     }

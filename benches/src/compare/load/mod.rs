@@ -1,5 +1,6 @@
 //! Load generators, and the state that their producers and consumers share.
 
+mod cold_backlog;
 mod consumers;
 mod histogram;
 mod operations;
@@ -12,6 +13,7 @@ mod stream;
 mod transport;
 mod worker;
 
+pub use cold_backlog::ColdBacklog;
 pub use operations::OperationLoad;
 pub use paced::PacedLoad;
 pub use queue::QueueConsumers;
@@ -134,6 +136,15 @@ impl LoadContext {
     }
 
     async fn read_back_with(&self, consumer: ConsumerBuilder) -> Result<u64> {
+        self.read_back_paced(consumer, |_| None).await
+    }
+
+    /// `resume_at` maps the number of records read to the time before which no more are read.
+    async fn read_back_paced(
+        &self,
+        consumer: ConsumerBuilder,
+        mut resume_at: impl FnMut(u64) -> Option<Instant>,
+    ) -> Result<u64> {
         let end_offsets = self.topics.end_offsets().await?;
         let mut verifier = Verifier::starting_at(&self.start_offsets);
         let mut consumer = consumer.build();
@@ -142,6 +153,9 @@ impl LoadContext {
             consumer.assign(topic, *partition, StartAt::Offset(start));
         }
         while let lag @ 1.. = verifier.lag(&end_offsets) {
+            if let Some(time) = resume_at(verifier.records()) {
+                tokio::time::sleep_until(time.into()).await;
+            }
             let records = tokio::time::timeout(TIMEOUT, consumer.next_batch())
                 .await
                 .with_context(|| format!("verification failed: {lag} records cannot be fetched"))?

@@ -6,7 +6,7 @@
 
 use super::LoadContext;
 use super::histogram::LatencyHistogram;
-use crate::compare::results::Latency;
+use crate::compare::results::{Latency, Second};
 use crate::compare::verifier::Verifier;
 use crate::compare::wait::{self, TIMEOUT};
 use anyhow::{Context, Result, bail, ensure};
@@ -41,7 +41,28 @@ pub struct Readers {
 struct Progress {
     latency: LatencyHistogram,
     last_arrival: Option<Instant>,
+    /// The start of the measurement, and the arrivals in each second since.
+    timeline: Option<(Instant, Vec<Second>)>,
     failure: Option<anyhow::Error>,
+}
+
+impl Progress {
+    fn record(&mut self, now: Instant, latencies: &[Duration]) {
+        for &latency in latencies {
+            self.last_arrival = self.last_arrival.max(Some(now));
+            self.latency.record(latency);
+            let Some((start, seconds)) = &mut self.timeline else {
+                continue;
+            };
+            let arrived = now.saturating_duration_since(*start);
+            let [arrived, due] =
+                [arrived, arrived.saturating_sub(latency)].map(|t| t.as_secs() as usize);
+            seconds.resize(seconds.len().max(arrived + 1), Second::default());
+            seconds[arrived].records += 1;
+            let highest = &mut seconds[due].latency_max_ms;
+            *highest = highest.max(latency.as_micros() as f64 / 1e3);
+        }
+    }
 }
 
 impl Readers {
@@ -76,6 +97,21 @@ impl Readers {
             Some(error) => bail!("{error:#}"),
             None => Ok(()),
         }
+    }
+
+    pub fn start_timeline(&self, start: Instant) {
+        self.progress.lock().timeline = Some((start, Vec::new()));
+    }
+
+    pub fn take_timeline(&self) -> Vec<Second> {
+        let timeline = self.progress.lock().timeline.take();
+        timeline.map_or_else(Vec::new, |(_, seconds)| seconds)
+    }
+
+    /// Tells how many records a reader has received since the last [`Self::receive`], on average.
+    pub fn counter(&self) -> impl Fn() -> u64 + use<> {
+        let (progress, readers) = (self.progress.clone(), self.tasks.len() as u64);
+        move || progress.lock().latency.count() / readers
     }
 
     /// Waits until each reader has received `records` more. Returns when the last one arrived, and the latencies.
@@ -321,13 +357,28 @@ impl Reader {
                 }
             }
         }
-        if !latencies.is_empty() {
-            let mut progress = self.progress.lock();
-            progress.last_arrival = progress.last_arrival.max(Some(now));
-            for latency in latencies {
-                progress.latency.record(latency);
-            }
-        }
+        self.progress.lock().record(now, &latencies);
         Ok(ErrorCode::None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_shows_in_every_second_in_which_records_were_due() {
+        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let mut progress = Progress {
+            timeline: Some((start, Vec::new())),
+            ..Progress::default()
+        };
+        progress.record(start + ms(100), &[ms(5), ms(3)]);
+        progress.record(start + ms(2_100), &[ms(1_500), ms(700), ms(9)]);
+        progress.record(start + ms(900), &[ms(4)]);
+        progress.record(start + ms(5_000), &[]);
+        let seconds = progress.timeline.unwrap().1.into_iter();
+        let seconds: Vec<_> = seconds.map(|s| (s.records, s.latency_max_ms)).collect();
+        assert_eq!(seconds, [(3, 1_500.0), (0, 700.0), (3, 9.0)]);
     }
 }

@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use logd_client::{Delivery, Producer, Record};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -17,6 +18,10 @@ const BATCH_BYTES: usize = 16 << 10;
 /// Fills the batches of 100 partitions, and is delivered soon after the end of a short window.
 const BUFFER_BYTES: usize = 4 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A producer that has fallen behind its rate gives up this long after the end.
+const OVERRUN_MAX: Duration = Duration::from_secs(30);
+/// A producer compares the readers' lag with its limit once in this many records.
+const LAG_CHECK_RECORDS: usize = 64;
 
 pub struct StreamLoad {
     context: Arc<LoadContext>,
@@ -69,9 +74,15 @@ impl StreamLoad {
     /// Sends for `duration`. The rate includes the wait until every reader has every record.
     pub async fn run(&mut self, duration: Duration) -> Result<LoadStats> {
         let (started, stream) = (Instant::now(), self.stream);
+        let started_at = jiff::Timestamp::now();
+        self.readers.start_timeline(started);
+        let lag = Arc::new(Lag {
+            sent: AtomicU64::new(0),
+            received: Box::new(self.readers.counter()),
+        });
         let producers = self.producers.drain(..);
         let mut tasks: JoinSet<_> = producers
-            .map(|producer| producer.run(stream, started, duration))
+            .map(|producer| producer.run(stream, started, duration, lag.clone()))
             .collect();
         while !tasks.is_empty() {
             self.readers.check()?;
@@ -84,7 +95,13 @@ impl StreamLoad {
         let (last_arrival, latency) = self.readers.receive(acknowledged).await?;
         let elapsed = duration.max(last_arrival.unwrap_or(started) - started);
         let records_per_second = acknowledged as f64 / elapsed.as_secs_f64();
+        let due = |rate| (duration.as_nanos() * u128::from(rate)).div_ceil(1_000_000_000) as u64;
         Ok(LoadStats {
+            unsent: stream
+                .rate
+                .map_or(0, |rate| due(rate).saturating_sub(acknowledged)),
+            started_at: Some(started_at.to_string()),
+            seconds: self.readers.take_timeline(),
             offered_rate: stream.rate,
             records_per_second,
             consumed_per_second: Some(records_per_second),
@@ -102,6 +119,26 @@ impl StreamLoad {
     }
 }
 
+/// How far the readers are behind the producers in one run.
+struct Lag {
+    sent: AtomicU64,
+    received: Box<dyn Fn() -> u64 + Send + Sync>,
+}
+
+impl Lag {
+    /// Waits while the lag exceeds `limit`, at most until `end`.
+    async fn wait_until_within(&self, limit: u32, end: Instant) {
+        let lag = || {
+            self.sent
+                .load(Ordering::Relaxed)
+                .saturating_sub((self.received)())
+        };
+        while lag() > limit.into() && Instant::now() < end {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+}
+
 struct StreamProducer {
     context: Arc<LoadContext>,
     client: Producer,
@@ -111,7 +148,14 @@ struct StreamProducer {
 
 impl StreamProducer {
     /// At a fixed rate, record `n` of all producers is due at `n / rate`, and is sent even if it is late.
-    async fn run(mut self, stream: Stream, started: Instant, duration: Duration) -> Result<Self> {
+    async fn run(
+        mut self,
+        stream: Stream,
+        started: Instant,
+        duration: Duration,
+        lag: Arc<Lag>,
+    ) -> Result<Self> {
+        let end = started + duration;
         let (context, first) = (self.context.clone(), self.sequence);
         let (sent, mut outstanding) = mpsc::unbounded_channel::<Delivery>();
         let send = async {
@@ -121,11 +165,19 @@ impl StreamProducer {
                     Some(rate) => started + Duration::from_secs(n) / rate,
                     None => Instant::now(),
                 };
-                if due >= started + duration {
+                if due >= end {
                     break;
                 }
                 if stream.rate.is_some() {
                     tokio::time::sleep_until(due.into()).await;
+                    if Instant::now() > end + OVERRUN_MAX {
+                        break;
+                    }
+                } else if let Some(limit) = stream.lag_max {
+                    if self.sequence.is_multiple_of(LAG_CHECK_RECORDS) {
+                        lag.wait_until_within(limit, end).await;
+                    }
+                    lag.sent.fetch_add(1, Ordering::Relaxed);
                 }
                 let names = &context.topics.names;
                 let topic = &names[self.sequence % names.len()];

@@ -17,6 +17,12 @@ pub fn all(results: &Results) -> Vec<LineChart> {
     {
         charts.extend(against_offered_load(results, workload));
     }
+    charts.extend(
+        results
+            .workloads
+            .iter()
+            .filter_map(|w| over_time(results, w)),
+    );
     charts.retain(|chart| chart.series.iter().any(|series| series.points.len() > 1));
     charts
 }
@@ -51,6 +57,7 @@ fn against_partitions(results: &Results) -> Vec<LineChart> {
             title: "Throughput against partitions".into(),
             subtitle,
             x_label: "partitions",
+            x_scale: Scale::Logarithmic,
             y_label: "records/s",
             y_scale: Scale::Linear,
             limit: None,
@@ -75,6 +82,7 @@ fn against_offered_load(results: &Results, workload: &Workload) -> [LineChart; 2
             host(results)
         ),
         x_label: "offered records/s",
+        x_scale: Scale::Logarithmic,
         y_label: "p99 latency, ms",
         y_scale: Scale::Logarithmic,
         limit: workload.sweep().and_then(|sweep| sweep.p99_limit_ms),
@@ -90,6 +98,58 @@ fn against_offered_load(results: &Results, workload: &Workload) -> [LineChart; 2
         ..latency
     };
     [latency, throughput]
+}
+
+/// The first round of a sustained stream: medians over the rounds would hide its pauses.
+fn over_time(results: &Results, workload: &Workload) -> Option<LineChart> {
+    let (Traffic::Stream(stream), false) = (&workload.traffic, workload.keeps_topics()) else {
+        return None;
+    };
+    let (file_stem, subject, y_label, y_scale) = match stream.rate {
+        Some(_) => (
+            "latency-by-time",
+            "Latency",
+            "highest latency in each second, ms",
+            Scale::Logarithmic,
+        ),
+        None => (
+            "throughput-by-time",
+            "Throughput",
+            "consumed records/s",
+            Scale::Linear,
+        ),
+    };
+    let series = results.systems.iter().map(|system| {
+        let trials = results.trials_of(workload, system);
+        let first = trials.first().and_then(|trial| trial.measurements.first());
+        let seconds = first.into_iter().flat_map(|m| &m.load.seconds).zip(1..);
+        let points = seconds.filter_map(|(second, end)| {
+            let (x, latency) = (f64::from(end), second.latency_max_ms);
+            match stream.rate {
+                Some(_) => (latency > 0.0).then_some((x, latency)),
+                // The last second is incomplete.
+                None => (x <= workload.duration_seconds)
+                    .then(|| (x, second.records as f64 / f64::from(stream.readers))),
+            }
+        });
+        Series {
+            name: results
+                .caveats(&[workload], system)
+                .unwrap_or_else(|| system.name.clone()),
+            points: points.collect(),
+        }
+    });
+    Some(LineChart {
+        file_stem,
+        title: format!("{subject} over time ({})", workload.name),
+        subtitle: format!("{}, {}", setup(workload), host(results)),
+        x_label: "seconds",
+        x_scale: Scale::Linear,
+        y_label,
+        y_scale,
+        limit: None,
+        series: series.collect(),
+    })
 }
 
 fn host(results: &Results) -> String {

@@ -90,6 +90,12 @@ pub fn describe(workload: &Workload) -> String {
         true => "beside a consumer that reads from disk what was written".into(),
         false => "beside a saturated topic".into(),
     }));
+    let config = workload.topic_config.iter();
+    parts.extend(config.map(|(key, value)| format!("{key}={value}")));
+    parts.extend(workload.cold_backlog_bytes.map(|bytes| {
+        let megabytes = number(bytes as f64 / 1e6);
+        format!("beside a consumer that reads {megabytes} MB from disk")
+    }));
     if let Some(batches) = workload.memory_after_batches {
         return format!(
             "{} for {} per partition.",

@@ -64,6 +64,9 @@ pub fn of(workload: &Workload) -> Vec<Metric> {
             Rate::Fixed { .. } => fixed_rate(),
             Rate::Sweep(search) => sweep(search),
         },
+        Traffic::Stream(stream) if !workload.keeps_topics() => {
+            sustained(stream.rate.is_some(), workload.message_size)
+        }
         Traffic::Stream(stream) => application("record", stream.rate.is_some()),
         Traffic::Operations(operations) => application(
             workload.unit(),
@@ -156,6 +159,32 @@ fn application(unit: &str, is_cpu_the_headline: bool) -> Vec<Metric> {
         metrics.swap(0, 1);
     }
     metrics
+}
+
+fn sustained(is_paced: bool, message_size: usize) -> Vec<Metric> {
+    let paced = [
+        Metric::single("latency p99.9, ms", |m| Some(m.load.latency()?.p999_ms)),
+        Metric::single("latency p50, ms", p50),
+        Metric::single("latency p99, ms", p99),
+        Metric::single("highest latency, ms", |m| Some(m.load.latency()?.max_ms)).worst(),
+        Metric::single("seconds with a latency above 100 ms", |m| {
+            let seconds = m.load.seconds.iter();
+            Some(seconds.filter(|s| s.latency_max_ms > 100.0).count() as f64)
+        }),
+        Metric::single("records due but not sent", |m| Some(m.load.unsent as f64)),
+    ];
+    let all = [
+        Metric::single("records/s", throughput),
+        Metric::single("backlog read at, MB/s", |m| {
+            Some(m.load.bulk_bytes_per_second? / 1e6)
+        }),
+        Metric::single("deleted by retention, MB", move |m| {
+            Some(m.load.deleted_records? as f64 * message_size as f64 / 1e6)
+        }),
+        Metric::single("broker CPU per record, µs", cpu_per_record),
+        Metric::single("client CPU, cores", client_cores),
+    ];
+    paced.into_iter().filter(|_| is_paced).chain(all).collect()
 }
 
 fn queue_backlog() -> Vec<Metric> {

@@ -8,6 +8,9 @@ use plotters::prelude::*;
 use std::ops::Range;
 
 const SIZE: (u32, u32) = (640, 420);
+const PADDING: f64 = 1.15;
+/// A series with more points is a thin line without marks.
+const MARKED_POINTS_MAX: usize = 50;
 const TEXT: RGBColor = RGBColor(31, 35, 40);
 const MUTED: RGBColor = RGBColor(89, 99, 110);
 const GRID: RGBColor = RGBColor(226, 230, 234);
@@ -23,12 +26,13 @@ const PALETTE: [RGBColor; 6] = [
 
 type Canvas<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
-/// A chart with a logarithmic x axis and at least one point. All coordinates are positive.
+/// A chart with at least one point. Coordinates on a logarithmic axis are positive.
 pub struct LineChart {
     pub file_stem: &'static str,
     pub title: String,
     pub subtitle: String,
     pub x_label: &'static str,
+    pub x_scale: Scale,
     pub y_label: &'static str,
     pub y_scale: Scale,
     /// The y of a dashed horizontal line.
@@ -53,13 +57,17 @@ impl LineChart {
         let canvas = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
         canvas.fill(&WHITE)?;
         self.draw_header(&canvas)?;
+        let x = padded_range(self.points().map(|(x, _)| x));
         let y = padded_range(self.points().map(|(_, y)| y).chain(self.limit));
-        match self.y_scale {
-            Scale::Linear => self.draw_plot(&canvas, 0.0..y.end)?,
-            Scale::Logarithmic => self.draw_plot(
-                &canvas,
-                y.clone().log_scale().with_key_points(log_ticks(&y)),
-            )?,
+        let log = |range: &Range<f64>| range.clone().log_scale().with_key_points(log_ticks(range));
+        let time = 0.0..x.end / PADDING;
+        match (self.x_scale, self.y_scale) {
+            (Scale::Linear, Scale::Linear) => self.draw_plot(&canvas, time, 0.0..y.end)?,
+            (Scale::Linear, Scale::Logarithmic) => self.draw_plot(&canvas, time, log(&y))?,
+            (Scale::Logarithmic, Scale::Linear) => self.draw_plot(&canvas, log(&x), 0.0..y.end)?,
+            (Scale::Logarithmic, Scale::Logarithmic) => {
+                self.draw_plot(&canvas, log(&x), log(&y))?
+            }
         }
         canvas.present()?;
         drop(canvas);
@@ -85,18 +93,18 @@ impl LineChart {
         Ok(())
     }
 
-    fn draw_plot<Y>(&self, canvas: &Canvas, y_axis: Y) -> Result<()>
+    fn draw_plot<X, Y>(&self, canvas: &Canvas, x_axis: X, y_axis: Y) -> Result<()>
     where
+        X: AsRangedCoord<Value = f64, CoordDescType: ValueFormatter<f64>>,
         Y: AsRangedCoord<Value = f64, CoordDescType: ValueFormatter<f64>>,
     {
-        let x = padded_range(self.points().map(|(x, _)| x));
         let mut plot = ChartBuilder::on(canvas)
             .margin(16)
             .margin_top(100)
             .margin_right(32)
             .x_label_area_size(46)
             .y_label_area_size(84)
-            .build_cartesian_2d(x.clone().log_scale().with_key_points(log_ticks(&x)), y_axis)?;
+            .build_cartesian_2d(x_axis, y_axis)?;
         plot.configure_mesh()
             .x_desc(self.x_label)
             .y_desc(self.y_label)
@@ -110,6 +118,7 @@ impl LineChart {
             .label_style(font(16, &MUTED))
             .draw()?;
         if let Some(y) = self.limit {
+            let x = plot.x_range();
             plot.draw_series(DashedLineSeries::new(
                 [(x.start, y), (x.end, y)],
                 6,
@@ -118,13 +127,13 @@ impl LineChart {
             ))?;
         }
         for (series, color) in self.series.iter().zip(PALETTE.iter().cycle()) {
-            plot.draw_series(
-                LineSeries::new(
-                    series.points.iter().copied(),
-                    color.filled().stroke_width(2),
-                )
-                .point_size(4),
-            )?;
+            let (width, point_size) = match series.points.len() > MARKED_POINTS_MAX {
+                true => (1, 0),
+                false => (2, 4),
+            };
+            let style = color.filled().stroke_width(width);
+            let line = LineSeries::new(series.points.iter().copied(), style);
+            plot.draw_series(line.point_size(point_size))?;
         }
         Ok(())
     }
@@ -138,7 +147,7 @@ fn padded_range(values: impl Iterator<Item = f64>) -> Range<f64> {
     let (min, max) = values.fold((f64::MAX, f64::MIN), |(min, max), value| {
         (min.min(value), max.max(value))
     });
-    min / 1.15..max * 1.15
+    min / PADDING..max * PADDING
 }
 
 /// The powers of ten in `range`, with 2 and 5 in between if there is room.

@@ -33,6 +33,8 @@ const QUEUES: &[(&str, &str)] = embed![
     "queue-latency"
 ];
 const HEADLINE: &[(&str, &str)] = embed!["default-batches-60s", "default-sweep"];
+const SUSTAINED: &[(&str, &str)] =
+    embed!["sustained-rate", "sustained-latency", "sustained-backlog"];
 const APPLICATIONS: &[(&str, &str)] = embed![
     "keyed-stream",
     "steady-stream",
@@ -76,6 +78,22 @@ pub struct Workload {
     /// Measures the memory of new replicas after this many batches each, instead of a rate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_after_batches: Option<u32>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub topic_config: BTreeMap<String, String>,
+    /// Decides the stream's rate, once the other workload has run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_of: Option<RelativeRate>,
+    /// The size of another topic, which a consumer reads from the disk beside the stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cold_backlog_bytes: Option<u64>,
+}
+
+/// A share of the rate that the first system has reached in another workload. Every system is offered it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RelativeRate {
+    pub workload: String,
+    pub share: f64,
 }
 
 /// A share group. It consumes a fixed rate as it arrives, and saturating traffic afterwards, as a backlog.
@@ -106,6 +124,7 @@ impl BulkLoad {
             payload: Payload::INCOMPRESSIBLE,
             traffic: Traffic::Saturating(self.saturate),
             bulk_load: None,
+            topic_config: BTreeMap::new(),
             ..workload.clone()
         }
     }
@@ -151,6 +170,9 @@ pub struct Stream {
     pub rate: Option<u32>,
     #[serde(default = "enabled")]
     pub fetch_sessions: bool,
+    /// In a closed loop, the producers wait while the readers lag by more records, on average.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag_max: Option<u32>,
 }
 
 fn enabled() -> bool {
@@ -255,6 +277,13 @@ impl Workload {
     /// Whether the topics last from the cluster's warm-up to the last round, instead of for one trial.
     pub fn keeps_topics(&self) -> bool {
         matches!(self.traffic, Traffic::Stream(_) | Traffic::Operations(_))
+            && self.topic_config.is_empty()
+            && self.cold_backlog_bytes.is_none()
+    }
+
+    pub fn has_retention(&self) -> bool {
+        let mut names = self.topic_config.keys();
+        names.any(|name| name.starts_with("retention."))
     }
 
     /// What the workload's rate counts.
@@ -307,6 +336,7 @@ impl Workload {
             duration_seconds: seconds,
             traffic,
             memory_after_batches: None,
+            cold_backlog_bytes: None,
             ..self.clone()
         }
     }
@@ -319,12 +349,14 @@ pub fn load(argument: &str) -> Result<Vec<Workload>> {
         .chain(HEADLINE)
         .chain(OTHERS)
         .chain(QUEUES)
-        .chain(APPLICATIONS);
+        .chain(APPLICATIONS)
+        .chain(SUSTAINED);
     let built_in: Vec<_> = match argument {
         "all" => all.collect(),
         "small-batches" => SMALL_BATCHES.iter().collect(),
         "headline" => HEADLINE.iter().collect(),
         "applications" => APPLICATIONS.iter().collect(),
+        "sustained" => SUSTAINED.iter().collect(),
         "queues" => QUEUES.iter().collect(),
         _ => all.filter(|(name, _)| *name == argument).collect(),
     };

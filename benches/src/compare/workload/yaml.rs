@@ -3,8 +3,8 @@
 //! Every field takes effect or is an error.
 
 use super::{
-    Backlog, BulkLoad, Clients, KeyDistributor, Operations, Payload, Queue, Rate, RequestShape,
-    SECONDS_MAX, Stream, Sweep, Traffic, Workload, in_range,
+    Backlog, BulkLoad, Clients, KeyDistributor, Operations, Payload, Queue, Rate, RelativeRate,
+    RequestShape, SECONDS_MAX, Stream, Sweep, Traffic, Workload, in_range,
 };
 use crate::compare::payload::STAMP_BYTES;
 use anyhow::{Context, Result, bail, ensure};
@@ -54,6 +54,10 @@ struct WorkloadFile {
     bulk_load: Option<BulkLoad>,
     queue: Option<Queue>,
     memory_after_batches: Option<u32>,
+    topic_config: Option<BTreeMap<String, String>>,
+    rate_of: Option<RelativeRate>,
+    #[serde(rename = "coldBacklogGB")]
+    cold_backlog_gb: Option<f64>,
 }
 
 pub fn parse(bytes: &[u8], path: &Path) -> Result<Workload> {
@@ -83,6 +87,9 @@ pub fn parse(bytes: &[u8], path: &Path) -> Result<Workload> {
         bulk_load: file.bulk_load()?,
         queue: file.queue()?,
         memory_after_batches: file.memory_after_batches()?,
+        topic_config: file.topic_config.clone().unwrap_or_default(),
+        rate_of: file.rate_of()?,
+        cold_backlog_bytes: file.cold_backlog_bytes()?,
     })
 }
 
@@ -209,6 +216,11 @@ impl WorkloadFile {
             in_range("stream.producers", stream.producers, clients.clone())?;
             in_range("stream.readers", stream.readers, clients)?;
             in_range("stream.rate", stream.rate.unwrap_or(1), 1..=RATE_MAX)?;
+            in_range("stream.lagMax", stream.lag_max.unwrap_or(1), 1..=u32::MAX)?;
+            let lag_max = ("stream.lagMax", stream.lag_max.is_some());
+            if self.is_paced_stream() {
+                reject("at a fixed rate", &[lag_max])?;
+            }
             ("stream", Traffic::Stream(stream))
         } else if let Some(operations) = self.repeat {
             in_range("repeat.clients", operations.clients, clients)?;
@@ -249,6 +261,34 @@ impl WorkloadFile {
             check_shape(bulk.saturate, bulk.message_size)?;
         }
         Ok(self.bulk_load)
+    }
+
+    fn is_paced_stream(&self) -> bool {
+        self.stream
+            .is_some_and(|stream| stream.rate.is_some() || self.rate_of.is_some())
+    }
+
+    fn rate_of(&self) -> Result<Option<RelativeRate>> {
+        if let Some(rate) = &self.rate_of {
+            in_range("rateOf.share", rate.share, 0.001..=1.0)?;
+            ensure!(
+                self.stream.is_some_and(|stream| stream.rate.is_none()),
+                "rateOf needs a stream without a rate"
+            );
+        }
+        Ok(self.rate_of.clone())
+    }
+
+    fn cold_backlog_bytes(&self) -> Result<Option<u64>> {
+        let Some(gb) = self.cold_backlog_gb else {
+            return Ok(None);
+        };
+        ensure!(
+            self.is_paced_stream(),
+            "coldBacklogGB needs a stream with a rate or rateOf"
+        );
+        let bytes = in_range("coldBacklogGB", gb, 0.001..=1e6)? * 1e9;
+        Ok(Some(bytes as u64))
     }
 
     fn queue(&self) -> Result<Option<Queue>> {
@@ -393,7 +433,7 @@ mod tests {
 
     #[test]
     fn built_in_workloads_are_valid() {
-        assert_eq!(super::super::load("all").unwrap().len(), 32);
+        assert_eq!(super::super::load("all").unwrap().len(), 35);
     }
 
     #[test]
