@@ -1,8 +1,8 @@
 //! The files of a CA's directory, and how they are read and written.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -74,44 +74,43 @@ pub fn read_if_exists(path: &Path) -> Result<Option<String>, Failure> {
     }
 }
 
-/// Nobody else may read it, from the first byte on.
+/// Nobody else may read it, from the first byte on. A failure leaves the old key, or none.
 pub fn write_key(path: &Path, key: &str, force: bool) -> Result<(), Failure> {
-    let name = path.display().to_string();
-    if path.exists() {
-        if !force {
-            let message = format!("{name} already exists");
-            let hint = "use `logctl ca renew` to keep the key, or --force to replace it";
-            return Err(Failure::new(Exit::Failed, message).hint(hint));
-        }
-        fs::remove_file(path).map_err(|error| Failure::io(&name, &error))?;
+    if path.exists() && !force {
+        let message = format!("{} already exists", path.display());
+        let hint = "use `logctl ca renew` to keep the key, or --force to replace it";
+        return Err(Failure::new(Exit::Failed, message).hint(hint));
     }
-    let file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path);
-    let written = file.and_then(|mut file| {
-        file.write_all(key.as_bytes())
-            .and_then(|()| file.sync_all())
-    });
-    written.map_err(|error| Failure::io(&name, &error))
+    replace(path, 0o600, |file| file.write_all(key.as_bytes()))
 }
 
-/// Replaces the file atomically and durably: an empty `ca.crl` after a power cut would forget revocations.
 pub fn write(path: &Path, certificate: &str) -> Result<(), Failure> {
-    let new = path.with_extension("new");
+    replace(path, 0o666, |file| file.write_all(certificate.as_bytes()))
+}
+
+/// Replaces a file atomically and durably: an empty `ca.crl` after a power cut would forget revocations.
+fn replace(
+    path: &Path,
+    mode: u32,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+) -> Result<(), Failure> {
     let directory = path.parent().filter(|parent| *parent != Path::new(""));
-    let written = fs::write(&new, certificate)
-        .and_then(|()| File::open(&new)?.sync_all())
-        .and_then(|()| fs::rename(&new, path))
-        .and_then(|()| File::open(directory.unwrap_or(Path::new(".")))?.sync_all());
-    written.map_err(|error| Failure::io(&path.display().to_string(), &error))
+    let directory = directory.unwrap_or(Path::new("."));
+    let write = || {
+        let mut new = tempfile::Builder::new()
+            .permissions(Permissions::from_mode(mode))
+            .tempfile_in(directory)?;
+        fill(new.as_file_mut())?;
+        new.as_file().sync_all()?;
+        new.persist(path)?;
+        File::open(directory)?.sync_all()
+    };
+    write().map_err(|error| Failure::io(&path.display().to_string(), &error))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt;
 
     #[tokio::test(start_paused = true)]
     async fn a_lock_that_stays_held_is_reported() {
@@ -121,6 +120,18 @@ mod tests {
             panic!("the directory was locked twice");
         };
         assert!(message.starts_with("another logctl command"), "{message}");
+    }
+
+    #[test]
+    fn a_full_disk_leaves_the_old_key_or_none() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(KEY);
+        let fail = || replace(&path, 0o600, |_| Err(ErrorKind::StorageFull.into()));
+        assert!(fail().is_err());
+        write_key(&path, "one", false).unwrap();
+        assert!(fail().is_err());
+        assert_eq!(read(&path).unwrap(), "one");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
     #[test]
