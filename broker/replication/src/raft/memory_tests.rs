@@ -159,3 +159,18 @@ fn a_lone_replicated_batch_has_an_allocation_budget() {
     println!("{allocations} allocations per batch");
     assert!(allocations <= 131);
 }
+
+/// A Raft core builds and publishes its metrics in every pass, so their version counts the passes.
+#[test]
+fn a_lone_replicated_batch_takes_few_passes_of_the_raft_cores() {
+    const BATCHES: usize = 20;
+    let replicas = Replicas::start(|| Arc::new(SimFs::new(1)), [Path::new("/data"); 3]);
+    let passes = || [0, 1, 2].map(|n| replicas.groups[n].raft.metrics().version() as usize);
+    replicas.append(10, 1);
+    let before = passes();
+    replicas.append(BATCHES, 1);
+    let after = passes();
+    let per_batch = [0, 1, 2].map(|n| (after[n] - before[n]).div_ceil(BATCHES));
+    println!("passes per batch of the followers and the leader: {per_batch:?}");
+    assert!(per_batch[0].max(per_batch[1]) <= 3 && per_batch[2] <= 5);
+}
