@@ -1,6 +1,7 @@
 //! Metadata: brokers, topics and leaders, with the addresses advertised for the listener that was
 //! asked.
 
+use super::leader_probe::probe_leaders;
 use super::leaders::LeaderLookup;
 use super::{ClientSoftware, Context, Services, errors, operations};
 use logd_base::access::{Operation, Resource};
@@ -46,6 +47,9 @@ pub async fn answer(
         Some(topics) => topics.is_empty() && context.version < NULL_MEANS_ALL,
     };
     let requested = || requested_topic_ids(&services, &context, &request);
+    if context.software == ClientSoftware::Librdkafka {
+        Box::pin(probe_leaders(&services.cluster, &requested())).await;
+    }
     let leadership = &services.cluster.leadership;
     leadership.wait_for_elections(requested).await;
     let (mut topics, mut missing) = (Vec::new(), Vec::new());

@@ -20,6 +20,7 @@ mod fetch;
 mod find_coordinator;
 mod groups;
 mod leader_epoch;
+mod leader_probe;
 mod leaders;
 mod level;
 mod list_offsets;
