@@ -210,7 +210,7 @@ class CompareTest(unittest.TestCase):
         launch = [args.bench, "launch", self.logd, "--witness", f"--data-dir={self.data}", f"--out={self.out}"]
         self.spawn([*launch, "--", "failover", "--replicas=2", "--partitions=2", "--fault=kill", "--rounds=1", "--seconds=1"], {})
         self.expect_exit(0, "| kill | logd |")
-        self.assertRegex(self.log.read_text(), r"(?m)\| 0 \|$", "records failed")
+        self.assertRegex(self.log.read_text(), r"(?m)\| 0 \|[^|]*\|$", "records failed")
 
     def test_remote_cluster_with_tls_and_a_login(self):
         pki, users, config = self.home / "pki", self.home / "users", self.home / "client.properties"

@@ -58,6 +58,8 @@ struct Shown {
     p99: Rounds,
     greatest: Rounds,
     p99_of_all: Rounds,
+    /// Of the partitions that another broker led.
+    p99_of_others: Rounds,
     failed: usize,
     sent: usize,
 }
@@ -77,6 +79,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
         "p99 of all partitions s",
         "records",
         "failed",
+        "p99 of other partitions s",
     ]);
     for fault in &options.faults {
         let mut shown: Vec<Shown> = targets.iter().map(|_| Shown::default()).collect();
@@ -197,6 +200,10 @@ impl Shown {
         self.p99.push(percentile(&hurt, 99.0).as_secs_f64());
         self.greatest.push(percentile(&hurt, 100.0).as_secs_f64());
         self.p99_of_all.push(percentile(&all, 99.0).as_secs_f64());
+        let others = all.iter().zip(led).filter(|(_, led)| !**led);
+        let others: Vec<Duration> = others.map(|(gap, _)| *gap).collect();
+        self.p99_of_others
+            .push(percentile(&others, 99.0).as_secs_f64());
         self.sent += fates.len();
         self.failed += fates.iter().filter(|f| !f.acknowledged).count();
     }
@@ -258,5 +265,6 @@ fn print(fault: Fault, target: &Target, shown: &Shown) {
         shown.p99_of_all.shown(2),
         shown.sent.to_string(),
         shown.failed.to_string(),
+        shown.p99_of_others.shown(2),
     ]);
 }
