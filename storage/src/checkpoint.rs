@@ -19,11 +19,13 @@ use crate::identity::replace;
 use crate::log::inner::{LogInner, Logs};
 use crate::log::state::Captured;
 use crate::segment::SegmentFile;
+use crate::trash;
 use crate::vfs::is_shortage;
 use crate::wal::Position;
 use crate::workers::Workers;
 use parking_lot::Mutex;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -83,7 +85,8 @@ pub(crate) fn take(
     // Keeps as many files as were in use: the next checkpoint will need about as many, and a new
     // file must first be filled with zeros.
     let spares = engine.wal_files.used_files().max(SPARES_MIN).min(budget);
-    let recycled = engine.wal_files.recycle(position.file, spares);
+    let remove = |path: &Path| trash::take_file(engine, path);
+    let recycled = engine.wal_files.recycle(position.file, spares, remove);
     engine.update_wal_used();
     engine.relieve();
     recycled.map_err(|source| CheckpointError::Io {

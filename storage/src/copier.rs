@@ -273,7 +273,9 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
         Job::Seal(segment) => trim(engine, &segment),
         Job::Drop(segment) => {
             segment.drop_files_later();
-            if let Err(error) = segment.remove() {
+            // The trash cannot truncate a file that is still open.
+            segment.close_dropped();
+            if let Err(error) = segment.remove_with(|path| trash::take_file(engine, path)) {
                 warn!(
                     path = %segment.log_path.display(), %error,
                     "could not remove a dropped segment's files"
@@ -294,7 +296,8 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
                 (segments, state.deleted.unwrap_or(0))
             };
             engine.dirty.forget_dropped();
-            let moved = trash::take(engine, log.key, before);
+            let bytes = segments.iter().map(|s| s.written_bytes()).sum();
+            let moved = trash::take(engine, log.key, before, bytes);
             // After the move, so that no reader opens them again.
             segments.iter().for_each(|s| s.close_dropped());
             match moved {

@@ -400,7 +400,7 @@ impl Disk {
         let was_due = self.0.reclaim_wal(since_checkpoint, None);
         copier::sync_if_due(engine);
         engine.removals.forget_removed(&*engine.fs);
-        trash::empty(engine, Duration::MAX);
+        trash::free_while(engine, |_| true);
         was_due
     }
 

@@ -9,7 +9,7 @@ use crate::commit_queue::{CLOSED, CommitQueue};
 use crate::copy_queue::CopyQueue;
 use crate::dirty_files::DirtyFiles;
 use crate::error::CheckpointError;
-use crate::health::{DiskStatus, DiskWorker, PendingRemovals};
+use crate::health::{DiskStatus, DiskWorker, PendingRemovals, TrashState};
 use crate::identity::FORMAT_FILE;
 use crate::log::inner::LogInner;
 use crate::scheduler::DiskScheduler;
@@ -57,6 +57,7 @@ pub(crate) struct Engine {
     pub dirty: DirtyFiles,
     pub open_files: Arc<OpenFiles>,
     pub removals: PendingRemovals,
+    pub trash: Mutex<TrashState>,
     /// Held by all code except the copier while it creates files, and while a deleted log's files
     /// move away.
     pub making: Mutex<()>,
@@ -147,6 +148,7 @@ impl Engine {
             dirty,
             open_files: Arc::new(open_files),
             removals: PendingRemovals::default(),
+            trash: Mutex::default(),
             making: Mutex::default(),
             stats: Stats::default(),
             on_sync: OnceLock::new(),

@@ -111,6 +111,15 @@ impl DiskStatus {
     }
 }
 
+/// Locked while files move to the trash, and while it is listed.
+#[derive(Default)]
+pub(crate) struct TrashState {
+    /// An estimate of the files' size.
+    pub bytes: u64,
+    /// The rounds in a row that have found a file in use.
+    pub busy_rounds: u32,
+}
+
 /// Files that are no longer needed and still exist.
 #[derive(Default)]
 pub(crate) struct PendingRemovals {

@@ -16,7 +16,7 @@
 //!   logs/TOPIC-PARTITION/    one log
 //!     OFFSET.ID.log          payloads, byte for byte what a fetch sends
 //!     OFFSET.ID.idx          one 64-byte row per entry                                    (see `segment::ledger`)
-//!   trash/                   logs deleted, on their way out
+//!   trash/                   deleted logs and files, until their space is freed
 //! ```
 //! An entry is acknowledged when its group is in `wal/`; it is copied to its segment afterwards,
 //! and the group's file is used again when a checkpoint has synced the segment. Sealed segments may

@@ -1,6 +1,6 @@
-//! Read-only maps, aligned memory, and a system call that no library wraps: the one file with `unsafe`.
+//! Read-only maps, aligned memory, and system calls that no library wraps: the one file with `unsafe`.
 //!
-//! Invariant: a map covers bytes that exist and its file is never truncated (only unlinked), so reading it
+//! Invariant: a map covers bytes that exist and are never truncated while it lives, so reading it
 //! cannot raise SIGBUS but for a medium error; nobody writes through a map. Readers call [`Mapped::load`] before, which
 //! says of such an error instead.
 //! Not here: which files are mapped, and for how long: an [`Arc`] in every slice keeps a map alive.
@@ -202,8 +202,25 @@ pub fn begin_sync(file: &File, range: &Range<u64>) -> io::Result<()> {
     }
 }
 
+/// Takes a write lease, which Linux grants only if no process has another descriptor or a map of the file. Whoever opens the
+/// file then waits until it is closed.
+pub(crate) fn try_lease(file: &File) -> io::Result<()> {
+    const F_SETSIG: i32 = 10;
+    const F_SETLEASE: i32 = 1024;
+    const F_WRLCK: i32 = 1;
+    // The kernel signals that somebody waits. The default, SIGIO, would end the process, whereas SIGURG is ignored.
+    const SIGURG: i32 = 23;
+    let fd = file.as_raw_fd();
+    // SAFETY: both commands take an integer, and the descriptor is open for as long as `file` is borrowed.
+    match unsafe { fcntl(fd, F_SETSIG, SIGURG) == 0 && fcntl(fd, F_SETLEASE, F_WRLCK) == 0 } {
+        true => Ok(()),
+        false => Err(io::Error::last_os_error()),
+    }
+}
+
 unsafe extern "C" {
     fn sync_file_range(fd: i32, offset: i64, length: i64, flags: u32) -> i32;
+    fn fcntl(fd: i32, command: i32, ...) -> i32;
 }
 
 /// Calls `query` as `mincore(2)` expects: with the range extended down to a page boundary, and one state byte per page.

@@ -551,13 +551,18 @@ impl SegmentFile {
     }
 
     pub fn remove(&self) -> io::Result<()> {
-        let unlinked = self.unlink_unless_pinned();
+        self.remove_with(|path| self.fs.remove_file(path))
+    }
+
+    /// Calls `unlink` for each file, unless the segment is pinned.
+    pub fn remove_with(&self, unlink: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+        let unlinked = self.unlink_unless_pinned(unlink);
         // After the unlink, so that no reader opens them again.
         self.close_dropped();
         unlinked
     }
 
-    fn unlink_unless_pinned(&self) -> io::Result<()> {
+    fn unlink_unless_pinned(&self, unlink: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
         let mut pins = self.pins.lock();
         if pins.count > 0 {
             pins.is_removal_deferred = true;
@@ -565,7 +570,7 @@ impl SegmentFile {
         }
         drop(pins);
         for path in [&self.log_path, &self.ledger_path] {
-            match self.fs.remove_file(path) {
+            match unlink(path) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
                 _ => {}
             }

@@ -65,6 +65,13 @@ pub trait Vfs: Send + Sync + Debug {
     /// # Errors
     /// As `unlink(2)`.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
+    /// Truncates a file that is about to be removed, if it is certain that nobody else can see that.
+    ///
+    /// # Errors
+    /// `WouldBlock` while the file is open or mapped. Another error if it has a second name, or if nothing is certain.
+    fn truncate_unshared(&self, _path: &Path, _len: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// # Errors
     /// As `rmdir(2)` and `unlink(2)` of what is inside.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;

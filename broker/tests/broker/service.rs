@@ -88,7 +88,7 @@ fn a_start_that_takes_long_asks_for_more_time() {
 #[test]
 fn the_unit_allows_the_system_calls_that_storage_declares_itself() {
     // From `systemd-analyze syscall-filter @system-service`.
-    const IN_SYSTEM_SERVICE: [&str; 1] = ["sync_file_range"];
+    const IN_SYSTEM_SERVICE: [&str; 2] = ["sync_file_range", "fcntl"];
     let unit = include_str!("../../../docker/systemd/logd.service");
     let filters = unit
         .lines()

@@ -14,7 +14,7 @@ use tracing::{debug, warn};
 pub(super) const SLEEP_MIN: Duration = Duration::from_millis(100);
 pub(super) const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// Deleted files are removed for so long, then others have the disk for as long: a topic may have thousands.
+/// Deleted files are freed for at most so long, then others have the disk for as long: a topic may have thousands.
 const REMOVAL: Duration = Duration::from_millis(20);
 
 impl DiskInner {
@@ -65,6 +65,7 @@ pub(super) fn run(engine: &Engine, disk: &Weak<DiskInner>) {
     let _guard = engine.poison_on_panic("keeper");
     let interval = engine.options.checkpoint_every;
     let mut interval_start = Instant::now();
+    trash::measure(engine);
     while !engine.status.is_stopped() {
         let began = Instant::now();
         prepare_ahead(engine);
@@ -77,7 +78,8 @@ pub(super) fn run(engine: &Engine, disk: &Weak<DiskInner>) {
             *inner.checkpoint_began.lock() = Some(Instant::now());
             prepare_ahead(engine);
             copier::sync_if_due(engine);
-            has_trash = has_trash && trash::empty(engine, REMOVAL / 2);
+            has_trash |= engine.trash.lock().bytes > 0;
+            has_trash = has_trash && trash::free_round(engine, REMOVAL / 2);
             // If this is the last handle, it keeps the directory locked.
             inner.may_pace() && Arc::strong_count(&inner) > 1
         };
@@ -91,7 +93,7 @@ pub(super) fn run(engine: &Engine, disk: &Weak<DiskInner>) {
         copier::sync_if_due(engine);
         drop(inner);
         engine.removals.forget_removed(&*engine.fs);
-        let removes = trash::empty(engine, REMOVAL);
+        let removes = trash::free_round(engine, REMOVAL);
         let left = interval.saturating_sub(interval_start.elapsed());
         // An overdue checkpoint has nothing to do while nobody writes, so this is not checked often.
         let sleep = match removes {

@@ -2,6 +2,7 @@
 
 mod io_counts;
 mod pacing;
+mod trash_steps;
 
 use super::maintenance::{SLEEP_MAX, SLEEP_MIN, prepare_ahead};
 use super::*;

@@ -1,7 +1,7 @@
 //! The operating system's file system.
 
 use super::{FileSystemSync, Mapped, Open, Vfs, VfsFile, is_shortage};
-use crate::mmap::begin_sync;
+use crate::mmap::{begin_sync, try_lease};
 use rustix::fs::{
     Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, fstatfs, statvfs,
     syncfs,
@@ -57,6 +57,11 @@ fn open(path: &Path, how: Open) -> io::Result<File> {
     options.open(path)
 }
 
+fn is_on_ext4_or_xfs(file: &File) -> bool {
+    const MAGIC_NUMBERS: [rustix::fs::FsWord; 2] = [0xef53, 0x5846_5342];
+    fstatfs(file).is_ok_and(|stat| MAGIC_NUMBERS.contains(&stat.f_type))
+}
+
 /// `syncfs` reports failed writeback since Linux 5.8, but a failed journal commit or cache flush only since 5.17.
 fn syncfs_reports_errors(kernel_release: &str) -> bool {
     let mut numbers = kernel_release
@@ -93,6 +98,19 @@ impl Vfs for RealFs {
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
+    }
+
+    fn truncate_unshared(&self, path: &Path, len: u64) -> io::Result<()> {
+        let file = OpenOptions::new()
+            .write(true)
+            .custom_flags(OFlags::NOFOLLOW.bits() as i32)
+            .open(path)?;
+        // On a stacked file system, such as overlayfs, a lease does not cover the maps of the underlying file.
+        if !is_on_ext4_or_xfs(&file) || file.metadata()?.nlink() != 1 {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        try_lease(&file)?;
+        file.set_len(len)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -138,13 +156,12 @@ impl Vfs for RealFs {
     }
 
     fn open_file_system(&self, dir: &Path) -> Option<Box<dyn FileSystemSync>> {
-        const EXT4_AND_XFS: [rustix::fs::FsWord; 2] = [0xef53, 0x5846_5342];
         let file = File::open(dir).ok()?;
         let device = file.metadata().ok()?.dev();
         // A subdirectory may be a mount point, or a link to another file system.
         let is_inside =
             |name: &String| fs::metadata(dir.join(name)).is_ok_and(|m| m.dev() == device);
-        let is_reliable = EXT4_AND_XFS.contains(&fstatfs(&file).ok()?.f_type)
+        let is_reliable = is_on_ext4_or_xfs(&file)
             && syncfs_reports_errors(rustix::system::uname().release().to_str().ok()?)
             && self.read_dir(dir).ok()?.iter().all(is_inside);
         is_reliable.then(|| Box::new(RealFile(file)) as _)
@@ -332,6 +349,44 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("/proc", dir.path().join("elsewhere")).unwrap();
         assert!(RealFs.open_file_system(dir.path()).is_none());
+    }
+
+    #[test]
+    fn a_file_is_not_truncated_while_it_is_open_mapped_or_linked() {
+        let dir = tempfile::tempdir().unwrap();
+        let [path, link] = ["file", "link"].map(|name| dir.path().join(name));
+        let truncate = |path| RealFs.truncate_unshared(path, 10).map_err(|e| e.kind());
+        fs::write(&path, [7; 10_000]).unwrap();
+        let file = File::open(&path).unwrap();
+        let is_supported = is_on_ext4_or_xfs(&file);
+        let refusal = match is_supported {
+            true => io::ErrorKind::WouldBlock,
+            false => io::ErrorKind::Unsupported,
+        };
+        assert_eq!(truncate(&path), Err(refusal));
+        let map = Mapped::file(&file, 10_000).unwrap();
+        drop(file);
+        assert_eq!(truncate(&path), Err(refusal));
+        assert_eq!(map[9_999], 7);
+        drop(map);
+        fs::hard_link(&path, &link).unwrap();
+        assert_eq!(truncate(&path), Err(io::ErrorKind::Unsupported));
+        fs::remove_file(&link).unwrap();
+        std::os::unix::fs::symlink(&path, &link).unwrap();
+        assert!(truncate(&link).is_err());
+        assert_eq!(truncate(&path).is_ok(), is_supported);
+        assert_eq!(RealFs.file_len(&path).unwrap() == 10, is_supported);
+    }
+
+    #[test]
+    fn opening_a_leased_file_does_not_end_the_process() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let is_leased = try_lease(file.as_file()).is_ok();
+        let opened = OpenOptions::new()
+            .read(true)
+            .custom_flags(OFlags::NONBLOCK.bits() as i32)
+            .open(file.path());
+        assert_eq!(opened.is_err(), is_leased);
     }
 
     #[test]

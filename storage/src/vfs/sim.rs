@@ -53,6 +53,8 @@ struct Inode {
     reserved: usize,
     /// Writes and changes of length since the last sync.
     pending: Vec<Pending>,
+    /// Each open file holds a clone.
+    openers: Arc<()>,
 }
 
 impl Inode {
@@ -615,6 +617,7 @@ impl Vfs for SimFs {
             inode,
             boot: disk.boot,
             direct: how.direct,
+            _opener: disk.inodes.get(&inode).map(|file| file.openers.clone()),
         }))
     }
 
@@ -717,6 +720,16 @@ impl Vfs for SimFs {
     fn exists(&self, path: &Path) -> bool {
         self.of_process()
             .is_ok_and(|disk| disk.names.contains_key(path) || disk.dirs.contains(path))
+    }
+
+    fn truncate_unshared(&self, path: &Path, len: u64) -> io::Result<()> {
+        let mut disk = self.of_process()?;
+        let inode = *disk.names.get(path).ok_or(io::ErrorKind::NotFound)?;
+        let is_open = |file: &Inode| Arc::strong_count(&file.openers) > 1;
+        if disk.inodes.get(&inode).is_some_and(is_open) {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        disk.set_len(inode, len as usize, true)
     }
 
     fn file_len(&self, path: &Path) -> io::Result<u64> {

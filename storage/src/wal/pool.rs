@@ -6,7 +6,7 @@ use crate::types::BLOCK_BYTES;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tracing::warn;
 
@@ -178,9 +178,14 @@ impl WalFilePool {
         }
     }
 
-    /// Files below `first_needed` become spares, at most `spares_max`. The rest is removed, and so are
+    /// Files below `first_needed` become spares, at most `spares_max`. The rest goes to `remove`, and so do
     /// files of more than the usual length.
-    pub fn recycle(&self, first_needed: u64, spares_max: usize) -> io::Result<()> {
+    pub fn recycle(
+        &self,
+        first_needed: u64,
+        spares_max: usize,
+        remove: impl Fn(&Path) -> io::Result<()>,
+    ) -> io::Result<()> {
         loop {
             let (path, spare) = {
                 let mut files = self.files.lock();
@@ -196,7 +201,7 @@ impl WalFilePool {
             // Without the lock, which the committer takes after every group: a removal may take long.
             let freed = match &spare {
                 Some(spare) => self.folder.fs.rename(&path, spare),
-                None => self.folder.fs.remove_file(&path),
+                None => remove(&path),
             };
             let spare = match freed {
                 Ok(()) => spare,
@@ -351,7 +356,7 @@ mod tests {
             assert!(next_is_unwritten());
         }
         pool.prepare_ahead(&busy).unwrap();
-        pool.recycle(2, 4).unwrap();
+        pool.recycle(2, 4, |_| unreachable!()).unwrap();
         pool.prepare_ahead(&busy).unwrap();
         assert!(!next_is_unwritten(), "the first file is used again");
         pool.prepare_ahead(&idle()).unwrap();
@@ -376,7 +381,7 @@ mod tests {
         let before = next_spare();
         std::thread::scope(|scope| {
             let hangs = fs.hang();
-            let recycling = scope.spawn(|| pool.recycle(3, 1));
+            let recycling = scope.spawn(|| pool.recycle(3, 1, |path| fs.remove_file(path)));
             while next_spare() == before {
                 std::thread::yield_now();
             }

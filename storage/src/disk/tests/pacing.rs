@@ -110,7 +110,7 @@ proptest! {
             while if copies { disk.pump() } else { disk.pump_wal() } {}
             disk.delete_log(LogKey { topic: [1; 16], partition: 0 }).unwrap();
             disk.pump_wal();
-            trash::empty(&disk.0.engine, Duration::MAX);
+            trash::free_while(&disk.0.engine, |_| true);
             prepare_ahead(&disk.0.engine);
             true
         };

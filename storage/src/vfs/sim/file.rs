@@ -13,6 +13,7 @@ pub(super) struct SimFile {
     pub inode: u64,
     pub boot: u64,
     pub direct: bool,
+    pub _opener: Option<Arc<()>>,
 }
 
 impl SimFile {
