@@ -141,6 +141,8 @@ impl<A: Apply> Group<A> {
         let started = start_core(&spec, network, store, machine.clone()).await;
         let raft = RaftHandle::new(started.map_err(raft_error)?);
         progress.start(raft.metrics());
+        // Neither openraft nor logd reads this subset of `metrics`, which the core would clone in every pass.
+        raft.data_metrics().freeze();
         let exchange = spec.links.exchange.clone();
         let proposals = ProposalQueue::new(raft.clone(), log.clone(), exchange.scheduler.clone());
         let inbox = machine.inbox().clone();

@@ -8,7 +8,7 @@ use openraft::{OptionalSend, OptionalSync};
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 pub struct WatchChannel;
@@ -20,6 +20,8 @@ struct Shared<T> {
     receivers: AtomicU32,
     /// Changes only under the write lock.
     version: AtomicU64,
+    /// See [`Receiver::freeze`].
+    is_frozen: AtomicBool,
     state: RwLock<State<T>>,
 }
 
@@ -56,6 +58,7 @@ impl Watch for WatchChannel {
             senders: AtomicU32::new(1),
             receivers: AtomicU32::new(0),
             version: AtomicU64::new(0),
+            is_frozen: AtomicBool::new(false),
             state: RwLock::new(State {
                 waiters: Vec::new(),
                 last_waiter_id: 0,
@@ -81,6 +84,9 @@ impl<T: Send + Sync> WatchSender<WatchChannel, T> for Sender<T> {
     }
 
     fn send_if_modified<F: FnOnce(&mut T) -> bool>(&self, modify: F) -> bool {
+        if self.0.is_frozen.load(Ordering::Relaxed) {
+            return false;
+        }
         let mut state = self.0.state.write();
         let modified = modify(&mut state.value);
         if modified {
@@ -134,6 +140,11 @@ impl<T> Receiver<T> {
     /// Rises with every change. Takes no lock.
     pub fn version(&self) -> u64 {
         self.shared.version.load(Ordering::Acquire)
+    }
+
+    /// Makes the channel ignore all further updates. The senders of a channel that nobody reads then compare and copy nothing.
+    pub fn freeze(&self) {
+        self.shared.is_frozen.store(true, Ordering::Relaxed);
     }
 
     fn poll_changed(&mut self, cx: &Context<'_>) -> Poll<Result<(), RecvError>> {
