@@ -6,13 +6,23 @@ use logd_proto::ErrorCode;
 use logd_proto::message;
 use logd_proto::messages::*;
 use logd_proto::rpc::admin::{HealthRequest, HealthResponse};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The brokers that an answer names, and its topic's only partition: error code, leader, replicas that are away.
 type Told = (Vec<i32>, Option<(i16, i32, Vec<i32>)>);
 
 /// Metadata of one topic, or of none.
 async fn told(by: &Broker, topic: Option<&str>) -> Told {
+    told_as("tests", by, topic).await
+}
+
+async fn told_as(software: &'static str, by: &Broker, topic: Option<&str>) -> Told {
+    let mut socket = by.connect().await;
+    let handshake = message!(ApiVersionsRequest {
+        client_software_name: software.into(),
+        client_software_version: "1".into()
+    });
+    ask(&mut socket, &handshake, 3).await;
     let wanted = topic.map(|name| {
         message!(metadata_request::MetadataRequestTopic {
             name: Some(name.into())
@@ -21,7 +31,7 @@ async fn told(by: &Broker, topic: Option<&str>) -> Told {
     let request = message!(MetadataRequest {
         topics: Some(wanted.into_iter().collect())
     });
-    let answer = ask(&mut by.connect().await, &request, 12).await;
+    let answer = ask(&mut socket, &request, 12).await;
     let mut brokers: Vec<i32> = answer.brokers.iter().map(|b| b.node_id).collect();
     brokers.sort_unstable();
     let partition = answer.topics.first().map(|t| {
@@ -115,6 +125,27 @@ async fn a_broker_that_is_down_is_not_named_to_clients_until_it_is_back() {
         )
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn librdkafka_is_told_of_a_successor_before_the_lost_leader_is_omitted() {
+    let mut members = Broker::cluster(3).start().await;
+    members[0].create("t", &[&[3, 1, 2]]).await;
+    let leader = |t: &Told| t.1.as_ref().map_or(-1, |partition| partition.1);
+    let metadata = || told_as("librdkafka", &members[0], Some("t"));
+    until_seen("broker 3 leads", metadata, |t| leader(t) == 3).await;
+
+    // The probe of a leader that hangs gets no response, and must not block the client's.
+    members[2].signal("STOP");
+    assert!(metadata().await.1.is_some());
+
+    let before_crash = Instant::now();
+    members[2].kill();
+    let metadata = || told_as("librdkafka", &members[0], Some("t"));
+    until_seen("a successor", metadata, |t| [1, 2].contains(&leader(t))).await;
+    until_seen("broker 3 is omitted", metadata, |t| t.0 == [1, 2]).await;
+    // A slow machine can only lengthen this time.
+    assert!(before_crash.elapsed() >= Duration::from_secs(4));
 }
 
 /// Whether a topic of three replicas is whole: by what clients are told, and then by what operators are.

@@ -199,9 +199,17 @@ fn a_partition_is_founded_without_its_founder() {
     world.settle().unwrap();
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum LeaderLoss {
+    GracefulStop,
+    Crash,
+    /// The survivors' messages to each other are lost as well.
+    CrashWithoutElection,
+}
+
 /// Ends a leader's process while clients write. Returns the longest time for which a survivor held a request for
 /// metadata that arrived as soon as the survivor had lost its connection.
-fn longest_hold(seed: u64, is_graceful: bool) -> Result<u64, String> {
+fn longest_hold(seed: u64, loss: LeaderLoss) -> Result<u64, String> {
     let mut world = start(seed, false);
     let topics: Vec<_> = (0..PARTITIONS)
         .map(|partition| Uuid::from_bytes(partition_key(partition).topic))
@@ -227,7 +235,8 @@ fn longest_hold(seed: u64, is_graceful: bool) -> Result<u64, String> {
                 let requested = || topics.clone();
                 cluster.leadership.wait_for_elections(requested).await;
                 let mut claims = topics.iter().filter_map(|t| cluster.leaders.get(t, 0));
-                match claims.any(|claim| claim.node == node) {
+                let can_elect = loss != LeaderLoss::CrashWithoutElection;
+                match can_elect && claims.any(|claim| claim.node == node) {
                     true => Err("a response names the lost leader".to_owned()),
                     false => Ok(arrived.elapsed().as_millis() as u64),
                 }
@@ -235,11 +244,15 @@ fn longest_hold(seed: u64, is_graceful: bool) -> Result<u64, String> {
         };
         let survivors = (0..BROKERS).filter(|broker| *broker != victim);
         let mut responses: Vec<_> = survivors.map(request).collect();
-        match is_graceful {
-            true => world.inject(Fault::Stop { broker: victim }),
-            false => world.kill(victim),
+        match loss {
+            LeaderLoss::GracefulStop => world.inject(Fault::Stop { broker: victim }),
+            LeaderLoss::Crash | LeaderLoss::CrashWithoutElection => world.kill(victim),
+        }
+        if loss == LeaderLoss::CrashWithoutElection {
+            world.net.quality.lost_per_mille = 1_000;
         }
         world.step_until("the responses", |_| responses.iter().all(|r| !r.is_empty()))?;
+        world.net.quality = GOOD_LINKS;
         let mut holds = responses
             .iter_mut()
             .map(|r| r.try_recv().expect("an output"));
@@ -250,7 +263,7 @@ fn longest_hold(seed: u64, is_graceful: bool) -> Result<u64, String> {
 /// The pause between two scans for leaderless replicas is 300 ms.
 #[test]
 fn after_a_crash_metadata_waits_for_elections_that_wait_for_no_timer() {
-    for (seed, hold) in each_seed(seeds(12), |seed| longest_hold(seed, false)) {
+    for (seed, hold) in each_seed(seeds(12), |seed| longest_hold(seed, LeaderLoss::Crash)) {
         println!("seed {seed}: {hold:?}");
         assert!(matches!(hold, Ok(1..300)), "seed {seed}: {hold:?}");
     }
@@ -258,7 +271,17 @@ fn after_a_crash_metadata_waits_for_elections_that_wait_for_no_timer() {
 
 #[test]
 fn metadata_does_not_wait_after_a_graceful_stop() {
-    for (seed, hold) in each_seed(seeds(4), |seed| longest_hold(seed, true)) {
+    for (seed, hold) in each_seed(seeds(4), |seed| {
+        longest_hold(seed, LeaderLoss::GracefulStop)
+    }) {
         assert_eq!(hold, Ok(0), "seed {seed}");
+    }
+}
+
+#[test]
+fn metadata_waits_half_a_second_for_an_election_that_does_not_end() {
+    let hold = |seed| longest_hold(seed, LeaderLoss::CrashWithoutElection);
+    for (seed, hold) in each_seed(seeds(4), hold) {
+        assert!(matches!(hold, Ok(450..=520)), "seed {seed}: {hold:?}");
     }
 }
