@@ -15,7 +15,7 @@ use logd_proto::messages::{MetadataRequest, MetadataResponse};
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
 use logd_replication::partition::TopicReplicas;
 use std::collections::{BTreeSet, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// In version 0 an empty list means all topics; later that is null.
@@ -46,12 +46,13 @@ pub async fn answer(
         None => true,
         Some(topics) => topics.is_empty() && context.version < NULL_MEANS_ALL,
     };
-    let requested = || requested_topic_ids(&services, &context, &request);
-    if context.software == ClientSoftware::Librdkafka {
-        Box::pin(probe_leaders(&services.cluster, &requested())).await;
+    let requested = LazyLock::new(|| requested_topic_ids(&services, &context, &request));
+    let cluster = &services.cluster;
+    if context.software == ClientSoftware::Librdkafka && cluster.view().brokers.len() > 1 {
+        Box::pin(probe_leaders(cluster, &requested)).await;
     }
-    let leadership = &services.cluster.leadership;
-    leadership.wait_for_elections(requested).await;
+    let topic_ids = || requested.to_vec();
+    cluster.leadership.wait_for_elections(topic_ids).await;
     let (mut topics, mut missing) = (Vec::new(), Vec::new());
     let lookup = LeaderLookup::new(&services);
     if all {
