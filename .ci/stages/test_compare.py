@@ -167,18 +167,18 @@ class CompareTest(unittest.TestCase):
         else:
             self.start("--system=kafka-sync", f"--kafka-home={args.tools / 'java'}", self.workload(saturate=SATURATE))
         self.expect_exit(0, "Apache Kafka")
-        self.assertIn("(kafka-sync: not warm)", self.log.read_text())
+        self.assertRegex(self.log.read_text(), r"\(kafka-sync: [^()]*not warm\)")
 
     def test_disk_and_memory(self):
         cold = {"coldRead": True, "partitions": 1, "messageSize": 100, "saturate": SATURATE}
         workloads = {"saturate": SATURATE}, {"saturate": SATURATE, "memoryAfterBatches": 50}, {"producerRate": 200, "bulkLoad": cold}
         # No disk can prove in 10 ms that it has settled.
         self.start(self.logd, "--disk-baseline", *(self.workload(**fields) for fields in workloads), settle=0.01)
-        self.expect_exit(0, "(logd: disk not settled)")
+        self.expect_exit(0, "disk not settled)")
         written, memory, beside = self.trials()
         self.assertGreater(written["measurements"][0]["disk_bytes_per_second"], 0)
         self.assertGreaterEqual(memory["measurements"][0]["acknowledged"], 4 * 50)
-        self.assertEqual(beside["caveats"], ["disk not settled"] * 2, "before the trial, and after the eviction")
+        self.assertEqual(beside["caveats"].count("disk not settled"), 2, "before the trial, and after the eviction")
         for row in "all replicas / synced appends", "anonymous RSS per replica":
             self.assertIn(row, self.log.read_text())
 

@@ -6,6 +6,15 @@ use super::workload::Workload;
 /// A saturated machine still idles a little, between a thread's wake-up and its start on a free core.
 const IDLE_SHARE_MIN: f64 = 0.1;
 
+/// A virtual machine's own page faults and I/O can count as steal too, but for less than this.
+const STEAL_SHARE_MAX: f64 = 0.33;
+
+/// Whether a hypervisor took so much CPU time away that the figures say little about the system.
+pub fn has_noisy_neighbour(measurements: &[Measurement]) -> bool {
+    let mut shares = measurements.iter().filter_map(|m| m.usage.peak_steal_share);
+    shares.any(|share| share > STEAL_SHARE_MAX)
+}
+
 /// A sweep is judged at its highest sustained rate, because it overloads the system on purpose beyond that.
 pub fn cpu_shortage(workload: &Workload, measurements: &[Measurement]) -> Option<CpuShortage> {
     let measurement = match workload.sweep() {

@@ -8,7 +8,7 @@ use super::load::{
     ColdBacklog, LoadContext, OperationLoad, PacedLoad, QueueConsumers, SaturatingLoad, StreamLoad,
 };
 use super::results::{LoadStats, Measurement, Trial};
-use super::shortage::cpu_shortage;
+use super::shortage::{cpu_shortage, has_noisy_neighbour};
 use super::topics::Topics;
 use super::workload::{BulkLoad, Rate, Traffic, Workload};
 use super::{memory, usage};
@@ -168,6 +168,9 @@ pub async fn run(
         let rate = disk::append_rate(directory, duration).await?;
         progress(&format!("the disk appends {:.0} MB/s", rate / 1e6));
         meter.measurements[0].disk_bytes_per_second = Some(rate);
+    }
+    if has_noisy_neighbour(&meter.measurements) {
+        meter.caveats.push("CPU stolen by the hypervisor".into());
     }
     Ok(Trial {
         system: cluster.name.clone(),

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// An average over minutes would hide a noisy neighbour. A shorter trial counts as a whole.
+const STEAL_WINDOW: Duration = Duration::from_secs(10);
 /// A process's user and system times in /proc are each rounded down to 10 ms.
 const STAT_ERROR: Duration = Duration::from_millis(20);
 
@@ -20,6 +22,8 @@ pub struct Usage {
     pub machine_cpu_seconds: f64,
     /// Summed over the cores, including waits for I/O.
     pub machine_idle_seconds: Option<f64>,
+    /// The largest share of the cores' time that a hypervisor took away in any `STEAL_WINDOW`.
+    pub peak_steal_share: Option<f64>,
     /// Empty for a remote cluster.
     pub brokers: Vec<BrokerUsage>,
 }
@@ -63,7 +67,8 @@ pub async fn during<T>(pids: &[u32], work: impl Future<Output = Result<T>>) -> R
     let jit_before: Vec<_> = pids.iter().copied().map(jit_cpu).collect();
     let threads_before: Vec<_> = pids.iter().copied().map(ThreadTimes::read).collect();
     let started = Instant::now();
-    let (busy_before, idle_before) = machine_times()?;
+    let before = MachineTimes::read()?;
+    let (mut window_start, mut window_before, mut peak_steal_share) = (started, before, None);
     let client_before = cpu_of(std::process::id())?;
     let brokers_before: Vec<_> = pids.iter().copied().map(cpu_of).collect::<Result<_>>()?;
     let mut brokers = vec![BrokerUsage::default(); pids.len()];
@@ -78,8 +83,14 @@ pub async fn during<T>(pids: &[u32], work: impl Future<Output = Result<T>>) -> R
             // Sampling fails only for a broker that has exited, which the runner reports.
             broker.sample(pid);
         }
+        if window_start.elapsed() >= STEAL_WINDOW {
+            let now = MachineTimes::read()?;
+            let share = now.steal_share_since(&window_before);
+            peak_steal_share = share.into_iter().chain(peak_steal_share).reduce(f64::max);
+            (window_start, window_before) = (Instant::now(), now);
+        }
     };
-    let (elapsed, (busy, idle)) = (started.elapsed(), machine_times()?);
+    let (elapsed, after) = (started.elapsed(), MachineTimes::read()?);
     let client_cpu = cpu_of(std::process::id())? - client_before;
     for (n, (broker, &pid)) in brokers.iter_mut().zip(pids).enumerate() {
         let rounded = cpu_of(pid)?.saturating_sub(brokers_before[n]);
@@ -97,25 +108,50 @@ pub async fn during<T>(pids: &[u32], work: impl Future<Output = Result<T>>) -> R
     let usage = Usage {
         elapsed_seconds: elapsed.as_secs_f64(),
         client_cpu_seconds: client_cpu.as_secs_f64(),
-        machine_cpu_seconds: busy.saturating_sub(busy_before).as_secs_f64(),
-        machine_idle_seconds: Some(idle.saturating_sub(idle_before).as_secs_f64()),
+        machine_cpu_seconds: after.busy.saturating_sub(before.busy).as_secs_f64(),
+        machine_idle_seconds: Some(after.idle.saturating_sub(before.idle).as_secs_f64()),
+        peak_steal_share: peak_steal_share.or(after.steal_share_since(&before)),
         brokers,
     };
     Ok((output, usage))
 }
 
-/// The busy and the idle time of all cores.
-fn machine_times() -> Result<(Duration, Duration)> {
-    // The columns user, nice, system, irq, softirq and steal of proc_stat(5), in hundredths of a second.
-    const BUSY: [usize; 6] = [1, 2, 3, 6, 7, 8];
-    // The columns idle and iowait.
-    const IDLE: [usize; 2] = [4, 5];
-    let stat = std::fs::read_to_string("/proc/stat")?;
-    let column = |&n: &usize| stat.split_whitespace().nth(n)?.parse::<u64>().ok();
-    let sum = |columns: &[usize]| {
-        Duration::from_millis(columns.iter().filter_map(column).sum::<u64>() * 10)
-    };
-    Ok((sum(&BUSY), sum(&IDLE)))
+/// Summed over all cores.
+#[derive(Clone, Copy)]
+struct MachineTimes {
+    /// Includes `stolen`.
+    busy: Duration,
+    idle: Duration,
+    stolen: Duration,
+}
+
+impl MachineTimes {
+    fn read() -> Result<Self> {
+        Ok(Self::parse(&std::fs::read_to_string("/proc/stat")?))
+    }
+
+    fn parse(stat: &str) -> Self {
+        // The columns user, nice, system, irq, softirq and steal of proc_stat(5), in hundredths of a second.
+        const BUSY: [usize; 6] = [1, 2, 3, 6, 7, STEAL];
+        // The columns idle and iowait.
+        const IDLE: [usize; 2] = [4, 5];
+        const STEAL: usize = 8;
+        let column = |&n: &usize| stat.split_whitespace().nth(n)?.parse::<u64>().ok();
+        let sum = |columns: &[usize]| {
+            Duration::from_millis(columns.iter().filter_map(column).sum::<u64>() * 10)
+        };
+        Self {
+            busy: sum(&BUSY),
+            idle: sum(&IDLE),
+            stolen: sum(&[STEAL]),
+        }
+    }
+
+    fn steal_share_since(&self, before: &Self) -> Option<f64> {
+        let all = (self.busy + self.idle).saturating_sub(before.busy + before.idle);
+        let stolen = self.stolen.saturating_sub(before.stolen);
+        (!all.is_zero()).then(|| stolen.div_duration_f64(all))
+    }
 }
 
 /// Returns `None` for a process that is not a JVM.
@@ -144,4 +180,17 @@ pub async fn settle(pids: &[u32]) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steal_is_a_share_of_all_cores() {
+        let before = MachineTimes::parse("cpu  100 0 100 100 0 0 0 100 0 0");
+        let after = MachineTimes::parse("cpu  150 0 150 175 25 0 0 300 0 0");
+        assert_eq!(after.steal_share_since(&before), Some(0.5));
+        assert_eq!(after.steal_share_since(&after), None);
+    }
 }
