@@ -108,7 +108,13 @@ fn only_a_file_imports_files() {
 }
 
 #[test]
-fn a_syntax_error_has_its_position() {
+fn an_error_has_its_position() {
+    let unknown_type = schema(
+        Format::Protobuf,
+        "syntax = 'proto3';\nmessage M { N n = 1; }",
+        &[],
+    );
+    assert!(rejection(&unknown_type).contains("(schema):2:13: "));
     let reason = rejection(&schema(
         Format::Protobuf,
         "syntax = 'proto3';\nmessage {",
@@ -183,4 +189,25 @@ fn googles_common_types_are_built_in() {
         let encoded = codec.encode(&format!(r#"{{"f":{json}}}"#));
         assert!(encoded.is_ok(), "{file}: {encoded:?}");
     }
+}
+
+#[test]
+fn options_need_no_definition() {
+    let codec = protobuf(
+        r#"option (file) = 1; option newer_than_the_library = true;
+        message Value {
+          option (confluent.message_meta) = { doc: "a row" };
+          int32 quantity = 1 [(confluent.field_meta) = { params: [ { key: "connect.type", value: "int16" } ] }];
+          repeated int32 sizes = 2 [(a.b).c = 1, packed = false];
+          oneof choice { option (required) = true; State state = 3; }
+          enum State { option (e) = 1; option allow_alias = true; OPEN = 0 [(v) = "x"]; NEW = 0; PAID = 1; }
+        }
+        service Shop { rpc Get(Value) returns (Value) { option (google.api.http) = { get: "/" }; } }"#,
+    );
+    let (json, data) = (
+        r#"{"quantity":7,"sizes":[1,2],"state":"PAID"}"#,
+        b"\0\x08\x07\x10\x01\x10\x02\x18\x01",
+    );
+    assert_eq!(codec.encode(json).unwrap(), data);
+    assert_eq!(codec.decode(data).unwrap(), json);
 }

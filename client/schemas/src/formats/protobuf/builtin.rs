@@ -3,7 +3,21 @@
 /// The source of a file, reduced to what determines its encoding.
 pub(super) fn source(import: &str) -> Option<String> {
     let (package, declarations) = match import.strip_suffix(".proto")?.rsplit_once('/')? {
-        ("confluent", "meta") => ("confluent", confluent_options()),
+        ("confluent", "meta") => (
+            "confluent",
+            message(
+                "Meta",
+                &[
+                    "string doc",
+                    "map<string, string> params",
+                    "repeated string tags",
+                    "repeated Rule rules",
+                ],
+            ) + &message(
+                "Rule",
+                &["string name", "string doc", "string expr", "string sql"],
+            ),
+        ),
         ("confluent/type", "decimal") => (
             "confluent.type",
             message(
@@ -116,33 +130,6 @@ fn enumeration(name: &str, values: &str) -> String {
     let numbered = values.split(' ').enumerate();
     let values = numbered.map(|(number, value)| format!("{value} = {number};"));
     format!("enum {name} {{ {} }}", String::from_iter(values))
-}
-
-/// The options with which Kafka Connect's converter annotates declarations.
-fn confluent_options() -> String {
-    let mut source = "import 'google/protobuf/descriptor.proto';".to_owned();
-    let meta = [
-        "string doc",
-        "map<string, string> params",
-        "repeated string tags",
-        "repeated Rule rules",
-    ];
-    source += &message("Meta", &meta);
-    source += &message(
-        "Rule",
-        &["string name", "string doc", "string expr", "string sql"],
-    );
-    for (target, option) in [
-        ("File", "file"),
-        ("Message", "message"),
-        ("Field", "field"),
-        ("Enum", "enum"),
-        ("EnumValue", "enum_value"),
-    ] {
-        source +=
-            &format!("extend google.protobuf.{target}Options {{ Meta {option}_meta = 1088; }}");
-    }
-    source
 }
 
 /// Numbers the fields from 1.

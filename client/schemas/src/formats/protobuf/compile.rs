@@ -3,13 +3,14 @@
 use std::cell::Cell;
 use std::path::PathBuf;
 
+use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{FileDescriptor, Kind, MessageDescriptor};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use protox::{Compiler, Error};
 
 use super::super::json;
-use super::builtin;
 use super::indexes::ImpliedEntries;
+use super::{builtin, options};
 use crate::limits::{DEPTH_MAX, REFERENCES_MAX};
 use crate::schema::{Schema, read_text};
 
@@ -94,10 +95,12 @@ impl Imports {
 }
 
 fn parse(name: &str, source: &str) -> Result<File, Error> {
-    match nesting(source) > DEPTH_MAX {
-        true => Err(Error::new(json::too_deep())),
-        false => File::from_source(name, source),
+    if nesting(source) > DEPTH_MAX {
+        return Err(Error::new(json::too_deep()));
     }
+    let mut file = FileDescriptorProto::from(File::from_source(name, source)?);
+    options::remove_unneeded(&mut file);
+    Ok(file.into())
 }
 
 /// The deepest level of brackets outside of comments and strings. The library limits the nesting of messages, but not

@@ -5,6 +5,7 @@ mod compile;
 mod indexes;
 mod limits;
 mod mapping;
+mod options;
 
 use prost::Message;
 use prost_reflect::{
