@@ -211,3 +211,31 @@ fn options_need_no_definition() {
     assert_eq!(codec.encode(json).unwrap(), data);
     assert_eq!(codec.decode(data).unwrap(), json);
 }
+
+#[test]
+fn field_names_may_differ_only_in_case_and_underscores() {
+    let codec = protobuf(
+        "import 'google/protobuf/any.proto';
+        message Row { optional int64 id = 1; string _id = 2; bool deleted = 3; repeated Row __deleted = 4; google.protobuf.Any any = 5; }",
+    );
+    let inner = r#""_id":"b","deleted":false,"__deleted":[]"#;
+    let json = format!(
+        r#"{{"id":"1","_id":"a","deleted":true,"__deleted":[{{{inner}}}],"any":{{"@type":"type.googleapis.com/Row",{inner}}}}}"#
+    );
+    assert_eq!(codec.round_trip(&json), json);
+    assert_eq!(
+        codec.encode(r#"{"Id":"a","id":1}"#).unwrap(),
+        b"\0\x08\x01\x12\x01a"
+    );
+    assert_fails(codec.encode(r#"{"id":"a"}"#), "at .id: expected a signed");
+
+    let text = "syntax = 'proto2'; message M { optional int32 a_b = 1; required int32 aB = 2; }";
+    let codec = Codec::new(&schema(Format::Protobuf, text, &[]), None);
+    assert_eq!(
+        codec.encode(r#"{"a_b":1,"aB":2}"#).unwrap(),
+        b"\0\x08\x01\x10\x02"
+    );
+    assert_fails(codec.encode("{}"), "required field M.aB is missing");
+    let twice = text.replace("a_b", "aB");
+    assert!(rejection(&schema(Format::Protobuf, &twice, &[])).contains("twice"));
+}

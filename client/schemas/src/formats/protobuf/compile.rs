@@ -10,7 +10,7 @@ use protox::{Compiler, Error};
 
 use super::super::json;
 use super::indexes::ImpliedEntries;
-use super::{builtin, options};
+use super::{builtin, field_names, options};
 use crate::limits::{DEPTH_MAX, REFERENCES_MAX};
 use crate::schema::{Schema, read_text};
 
@@ -100,6 +100,9 @@ fn parse(name: &str, source: &str) -> Result<File, Error> {
     }
     let mut file = FileDescriptorProto::from(File::from_source(name, source)?);
     options::remove_unneeded(&mut file);
+    file.message_type
+        .iter_mut()
+        .for_each(field_names::rename_similar);
     Ok(file.into())
 }
 

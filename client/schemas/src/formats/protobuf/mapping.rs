@@ -1,5 +1,5 @@
-//! Where our JSON differs from the library's: Confluent's decimals are strings, maps are sorted, and no 64-bit integer
-//! passes through a double.
+//! Where our JSON differs from the library's: Confluent's decimals are strings, maps are sorted, no 64-bit integer
+//! passes through a double, and fields have their declared names.
 
 use std::collections::BTreeMap;
 
@@ -9,57 +9,71 @@ use prost_reflect::{Kind, MessageDescriptor};
 
 use super::super::decimal::Decimal;
 use super::super::json::Json;
+use super::field_names;
 
 const DECIMAL: &str = "confluent.type.Decimal";
 
 type Change = fn(&mut Json, &Kind) -> Result<(), String>;
 
+/// Turns the library's name of a field into its key in the result.
+type Naming = fn(&str) -> &str;
+
 pub(super) fn after_decoding(json: &mut Json, message: MessageDescriptor) -> Result<(), String> {
-    visit(json, &Kind::Message(message), |json, kind| {
-        let text = |field| json.get(field)?.text();
-        if is_message(kind, &[DECIMAL])
-            && let Some(bytes) = text("value").and_then(|text| BASE64.decode(text).ok())
-            && let Some(scale) = text("scale").and_then(|text| text.parse().ok())
-        {
-            *json = Json::String(Decimal::from_bytes(&bytes, scale)?.to_string());
-        }
-        Ok(())
-    })
+    visit(
+        json,
+        &Kind::Message(message),
+        field_names::declared,
+        |json, kind| {
+            let text = |field| json.get(field)?.text();
+            if is_message(kind, &[DECIMAL])
+                && let Some(bytes) = text("value").and_then(|text| BASE64.decode(text).ok())
+                && let Some(scale) = text("scale").and_then(|text| text.parse().ok())
+            {
+                *json = Json::String(Decimal::from_bytes(&bytes, scale)?.to_string());
+            }
+            Ok(())
+        },
+    )
 }
 
 pub(super) fn before_encoding(json: &mut Json, message: MessageDescriptor) -> Result<(), String> {
-    visit(json, &Kind::Message(message), |json, kind| {
-        let Some(text) = json.text() else {
-            return Ok(());
-        };
-        if is_message(kind, &[DECIMAL]) {
-            let decimal = Decimal::parse(text);
-            let decimal = decimal.ok_or_else(|| format!("\"{text:.60}\" is not a decimal"))?;
-            *json = Json::Object(vec![
-                (
-                    "value".into(),
-                    Json::String(BASE64.encode(decimal.to_bytes())),
-                ),
-                (
-                    "precision".into(),
-                    Json::Number(decimal.precision().to_string()),
-                ),
-                ("scale".into(), Json::Number(decimal.scale.to_string())),
-            ]);
-        } else if has_64_bits(kind) {
-            let is_unsigned = matches!(kind, Kind::Uint64 | Kind::Fixed64)
-                || is_message(kind, &["google.protobuf.UInt64Value"]);
-            let (fits, sign) = match is_unsigned {
-                true => (text.parse::<u64>().is_ok(), "an unsigned"),
-                false => (text.parse::<i64>().is_ok(), "a signed"),
+    visit(
+        json,
+        &Kind::Message(message),
+        |name| name,
+        |json, kind| {
+            let Some(text) = json.text() else {
+                return Ok(());
             };
-            if !fits {
-                return Err(format!("expected {sign} 64-bit integer, found {text:.60}"));
+            if is_message(kind, &[DECIMAL]) {
+                let decimal = Decimal::parse(text);
+                let decimal = decimal.ok_or_else(|| format!("\"{text:.60}\" is not a decimal"))?;
+                *json = Json::Object(vec![
+                    (
+                        "value".into(),
+                        Json::String(BASE64.encode(decimal.to_bytes())),
+                    ),
+                    (
+                        "precision".into(),
+                        Json::Number(decimal.precision().to_string()),
+                    ),
+                    ("scale".into(), Json::Number(decimal.scale.to_string())),
+                ]);
+            } else if has_64_bits(kind) {
+                let is_unsigned = matches!(kind, Kind::Uint64 | Kind::Fixed64)
+                    || is_message(kind, &["google.protobuf.UInt64Value"]);
+                let (fits, sign) = match is_unsigned {
+                    true => (text.parse::<u64>().is_ok(), "an unsigned"),
+                    false => (text.parse::<i64>().is_ok(), "a signed"),
+                };
+                if !fits {
+                    return Err(format!("expected {sign} 64-bit integer, found {text:.60}"));
+                }
+                *json = Json::String(text.to_owned());
             }
-            *json = Json::String(text.to_owned());
-        }
-        Ok(())
-    })
+            Ok(())
+        },
+    )
 }
 
 fn is_message(kind: &Kind, names: &[&str]) -> bool {
@@ -75,21 +89,41 @@ fn has_64_bits(kind: &Kind) -> bool {
     ) || is_message(kind, &wrappers)
 }
 
+fn is_well_known(message: &MessageDescriptor) -> bool {
+    message.package_name() == "google.protobuf"
+}
+
+/// The type whose fields the JSON of an `Any` has beside `@type`.
+fn content_of_any(json: &Json, kind: &Kind) -> Option<MessageDescriptor> {
+    let any = kind
+        .as_message()
+        .filter(|any| any.full_name() == "google.protobuf.Any")?;
+    let (_, name) = json.get("@type")?.text()?.rsplit_once('/')?;
+    let content = any.parent_pool().get_message_by_name(name);
+    content.filter(|content| !is_well_known(content))
+}
+
 /// Applies `change` to a value and to all values in it. What does not fit the schema is left to the library.
-fn visit(json: &mut Json, kind: &Kind, change: Change) -> Result<(), String> {
+fn visit(json: &mut Json, kind: &Kind, naming: Naming, change: Change) -> Result<(), String> {
     change(json, kind)?;
+    if let Some(content) = content_of_any(json, kind) {
+        return visit(json, &Kind::Message(content), naming, |_, _| Ok(()));
+    }
     let (Json::Object(entries), Kind::Message(message)) = (json, kind) else {
         return Ok(());
     };
-    // The keys of a `Struct` or an `Any` are not its fields.
-    if message.package_name() == "google.protobuf" {
+    // The keys of a `Struct` are not its fields.
+    if is_well_known(message) {
         return Ok(());
     }
-    for (name, value) in entries {
-        let field = message.get_field_by_json_name(name);
-        let Some(field) = field.or_else(|| message.get_field_by_name(name)) else {
+    for (key, value) in entries {
+        let Some(field) = field_names::find(message, key) else {
             continue;
         };
+        let name = field_names::declared(field.name());
+        if name != field.name() {
+            naming(field.name()).clone_into(key);
+        }
         let inside = |why: String| match why.strip_prefix("at .") {
             Some(rest) => format!("at .{name}.{rest}"),
             None => format!("at .{name}: {why}"),
@@ -98,8 +132,13 @@ fn visit(json: &mut Json, kind: &Kind, change: Change) -> Result<(), String> {
             (Json::Object(map), Kind::Message(entry)) if field.is_map() => {
                 let mut sorted = BTreeMap::new();
                 for (key, mut value) in map.drain(..) {
-                    visit(&mut value, &entry.map_entry_value_field().kind(), change)
-                        .map_err(inside)?;
+                    visit(
+                        &mut value,
+                        &entry.map_entry_value_field().kind(),
+                        naming,
+                        change,
+                    )
+                    .map_err(inside)?;
                     if sorted.insert(key, value).is_some() {
                         return Err(format!("a key of the map {name:?} appears twice"));
                     }
@@ -108,10 +147,10 @@ fn visit(json: &mut Json, kind: &Kind, change: Change) -> Result<(), String> {
             }
             (Json::Array(items), kind) if field.is_list() => {
                 for item in items {
-                    visit(item, &kind, change).map_err(inside)?;
+                    visit(item, &kind, naming, change).map_err(inside)?;
                 }
             }
-            (value, kind) => visit(value, &kind, change).map_err(inside)?,
+            (value, kind) => visit(value, &kind, naming, change).map_err(inside)?,
         }
     }
     Ok(())

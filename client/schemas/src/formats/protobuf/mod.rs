@@ -2,6 +2,7 @@
 
 mod builtin;
 mod compile;
+mod field_names;
 mod indexes;
 mod limits;
 mod mapping;
@@ -95,7 +96,7 @@ fn check_required(message: &DynamicMessage) -> Result<(), String> {
         if field.cardinality() == Cardinality::Required && !message.has_field(&field) {
             return Err(format!(
                 "the required field {} is missing",
-                field.full_name()
+                field_names::declared(field.full_name())
             ));
         }
     }
