@@ -14,7 +14,8 @@ pub(crate) fn too_slow() -> String {
 pub(crate) type Conversion =
     Box<dyn Fn(&[u8], Framing, &mut Vec<u8>) -> Result<(), String> + Send + Sync>;
 
-/// Whether the data follows a registry's prefix. If so, a Protobuf message starts with its message indexes.
+/// Whether the data follows a registry's prefix. If so, a Protobuf message starts with its message indexes, and Avro's
+/// `bytes` have no length at the top level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Framing {
     Prefixed,

@@ -14,7 +14,7 @@ pub(crate) fn decoding(schema: &Schema, message: Option<&str>) -> Result<Convers
     Ok(match schema.format {
         Format::Avro => {
             let schema = avro::AvroSchema::parse(schema)?;
-            Box::new(move |data, _, out| avro::decode(&schema, data, out))
+            Box::new(move |data, framing, out| avro::decode(&schema, data, framing, out))
         }
         Format::Protobuf => {
             let messages = protobuf::Messages::compile(schema, message)?;
@@ -29,7 +29,7 @@ pub(crate) fn encoding(schema: &Schema, message: Option<&str>) -> Result<Convers
     Ok(match schema.format {
         Format::Avro => {
             let schema = avro::AvroSchema::parse(schema)?;
-            Box::new(move |json, _, out| avro::encode(&schema, json, out))
+            Box::new(move |json, framing, out| avro::encode(&schema, json, framing, out))
         }
         Format::Protobuf => {
             let messages = protobuf::Messages::compile(schema, message)?;

@@ -35,7 +35,10 @@ fn each_type_has_one_json_form_and_one_encoding() {
             &f64::NEG_INFINITY.to_le_bytes(),
         ),
         (r#""string""#, r#""ö\n""#, b"\x06\xc3\xb6\n"),
-        (r#""bytes""#, r#""/wA=""#, b"\x04\xff\0"),
+        // After a prefix, bytes have no length at the top level.
+        (r#""bytes""#, r#""/wA=""#, b"\xff\0"),
+        (r#"{"type":"bytes"}"#, r#""""#, b""),
+        (r#"["bytes"]"#, r#""/wA=""#, b"\0\x04\xff\0"),
         (
             r#"{"type":"fixed","name":"F","size":2}"#,
             r#""/wA=""#,
@@ -65,7 +68,7 @@ fn each_type_has_one_json_form_and_one_encoding() {
             r#"{"String":"AA=="}"#,
             b"\x02\0",
         ),
-        (PRICE, r#""-0.05""#, b"\x02\xfb"),
+        (PRICE, r#""-0.05""#, b"\xfb"),
         (fixed_decimal, r#""-2""#, b"\xff\xff\xfe"),
         (VARIABLE_SCALE, r#""1.280""#, b"\x06\x04\x05\0"),
         (VARIABLE_SCALE, r#""5E+3""#, b"\x05\x02\x05"),
@@ -88,7 +91,7 @@ fn each_type_has_one_json_form_and_one_encoding() {
             b"\x02",
         ),
         (&logical("long", "unheard-of"), "1", b"\x02"),
-        (&logical("bytes", "decimal"), r#""AQ==""#, b"\x02\x01"),
+        (&logical("bytes", "decimal"), r#""AQ==""#, b"\x01"),
     ];
     for (text, json, data) in cases {
         let codec = avro(text);
@@ -250,7 +253,23 @@ fn a_decimal_of_kafka_connect_may_have_a_negative_scale() {
         r#"{"type":"bytes","logicalType":"decimal","precision":10,"scale":-2,
         "connect.name":"org.apache.kafka.connect.data.Decimal"}"#,
     );
-    assert_eq!(codec.encode(r#""1200""#).unwrap(), b"\x02\x0c");
+    assert_eq!(codec.encode(r#""1200""#).unwrap(), b"\x0c");
     assert_eq!(codec.round_trip(r#""12E+2""#), r#""12E+2""#);
     assert_fails(codec.encode("1250"), "10 digits times 1E+2");
+}
+
+#[test]
+fn bytes_without_a_prefix_have_their_length() {
+    let file = Schema {
+        id: None,
+        ..schema(Format::Avro, r#""bytes""#, &[])
+    };
+    let (json, decoder) = (br#""YWI=""#, Decoder::new(&file, None).unwrap());
+    assert_eq!(
+        Encoder::new(&file, None).unwrap().encode(json).unwrap(),
+        b"\x04ab"
+    );
+    for bytes in [&b"\x04ab"[..], b"\0\0\0\0\x07ab"] {
+        assert_eq!(decoder.decode(bytes).unwrap().json, json);
+    }
 }

@@ -35,7 +35,7 @@ fn a_declared_length_allocates_nothing() {
     let proto_field = [b"\0\x0a", &huge[..]].concat();
     for (codec, data) in [
         (avro(r#""string""#), &huge),
-        (avro(r#""bytes""#), &huge),
+        (avro(r#"["bytes"]"#), &[&[0], &huge[..]].concat()),
         (
             avro(r#"{"type":"array","items":"long"}"#),
             &varint(30_000_000),
@@ -70,9 +70,8 @@ fn avro_items_without_bytes_end_at_the_size_limit() {
 fn a_decimal_has_a_bounded_size() {
     let decimal =
         avro(r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2000000000}"#);
-    assert_eq!(decimal.decode(b"\x02\x05").unwrap(), r#""5E-2000000000""#);
-    let long = [varint(2 * 1_000), vec![1; 1_000]].concat();
-    assert_fails(decimal.decode(&long), "more than 500 bytes");
+    assert_eq!(decimal.decode(b"\x05").unwrap(), r#""5E-2000000000""#);
+    assert_fails(decimal.decode(&[1; 1_000]), "more than 500 bytes");
 }
 
 #[test]

@@ -15,24 +15,30 @@ use serde_avro_fast::de::{DeserializerConfig, DeserializerState};
 use super::super::decimal::Decimal;
 use super::super::json::{self, write_scalar};
 use super::schema::{AvroSchema, Kind, Type};
+use crate::conversion::Framing;
 use crate::limits::{DEPTH_MAX, JSON_BYTES_MAX};
 
 pub(in crate::formats) fn decode(
     schema: &AvroSchema,
     data: &[u8],
+    framing: Framing,
     out: &mut Vec<u8>,
 ) -> Result<(), String> {
-    let mut config = DeserializerConfig::new(&schema.plain);
-    // The library also counts unions, so our own limit comes first.
-    config.allowed_depth = 2 * DEPTH_MAX + 4;
-    config.max_seq_size = JSON_BYTES_MAX;
-    let mut state = DeserializerState::with_config(SliceRead::new(data), config);
     let root = Datum {
         types: &schema.types,
         kind: &schema.types[0].kind,
         depth: 0,
         out,
     };
+    if let (Kind::Bytes { size: None, .. }, Framing::Prefixed) = (root.kind, framing) {
+        let decoded = root.visit_bytes::<serde::de::value::Error>(data);
+        return decoded.map_err(|error| error.to_string());
+    }
+    let mut config = DeserializerConfig::new(&schema.plain);
+    // The library also counts unions, so our own limit comes first.
+    config.allowed_depth = 2 * DEPTH_MAX + 4;
+    config.max_seq_size = JSON_BYTES_MAX;
+    let mut state = DeserializerState::with_config(SliceRead::new(data), config);
     let decoded = root.deserialize(state.deserializer());
     decoded.map_err(|error| error.to_string())?;
     match state.into_reader().fill_buf().map_or(0, <[u8]>::len) {

@@ -8,6 +8,7 @@ use super::super::decimal::Decimal;
 use super::super::json::{self, Json};
 use super::schema::{AvroSchema, DecimalType, Field, Kind, Type};
 use super::time::Time;
+use crate::conversion::Framing;
 use crate::limits::{DEPTH_MAX, ENCODED_VALUES_MAX, JSON_BYTES_MAX};
 
 /// Trying the branches of nested unions can take exponential time.
@@ -16,9 +17,21 @@ const STEPS_MAX: usize = 4 * ENCODED_VALUES_MAX;
 pub(in crate::formats) fn encode(
     schema: &AvroSchema,
     json: &[u8],
+    framing: Framing,
     out: &mut Vec<u8>,
 ) -> Result<(), String> {
     let json = Json::parse(json, ENCODED_VALUES_MAX)?;
+    if let (
+        Kind::Bytes {
+            size: None,
+            decimal,
+        },
+        Framing::Prefixed,
+    ) = (&schema.types[0].kind, framing)
+    {
+        out.extend(binary(&json, None, *decimal, false)?);
+        return Ok(());
+    }
     let mut writer = Writer {
         types: &schema.types,
         out,
