@@ -273,3 +273,40 @@ fn bytes_without_a_prefix_have_their_length() {
         assert_eq!(decoder.decode(bytes).unwrap().json, json);
     }
 }
+
+#[test]
+fn a_schema_may_have_what_java_accepts() {
+    let record =
+        |fields: &str| format!(r#"{{"type":"record","name":"shop.R","fields":[{fields}]}}"#);
+    for field_type in [
+        r#"{"type":"int","size":"255","scale":-1.5,"precision":null,"items":7,"name":[],"fields":1}"#,
+        r#"{"type":"int","logicalType":7,"namespace":7,"symbols":"A"}"#,
+        r#"{"type":"int","logicalType":"decimal","precision":4}"#,
+        "/* \"a\n ö */ \"int\" // */ \"\n",
+        r#"{"type":"int","doc":"\"/* http://shop.example \\"} /**/"#,
+    ] {
+        let codec = avro(&record(&format!(r#"{{"name":"a","type":{field_type}}}"#)));
+        assert_eq!(codec.decode(b"\x02").unwrap(), r#"{"a":1}"#, "{field_type}");
+    }
+    let failure = r#"{"type":"error","name":"Failure","namespace":"","fields":[{"name":"code","type":"int"}]}"#;
+    let twice = record(&format!(
+        r#"{{"name":"a","type":{failure}}},{{"name":"b","type":"Failure"}}"#
+    ));
+    assert_eq!(
+        avro(&twice).decode(b"\x02\x04").unwrap(),
+        r#"{"a":{"code":1},"b":{"code":2}}"#
+    );
+
+    // The enclosing namespace takes precedence.
+    let (root, own) = (
+        record(r#"{"name":"a","type":"Failure"}"#),
+        r#"{"type":"enum","name":"shop.Failure","symbols":["A"]}"#,
+    );
+    let references = [("Failure", failure), ("shop.Failure", own)];
+    for (count, json) in [(1, r#"{"a":{"code":0}}"#), (2, r#"{"a":"A"}"#)] {
+        let codec = Codec::new(&schema(Format::Avro, &root, &references[..count]), None);
+        assert_eq!(codec.decode(b"\0").unwrap(), json);
+    }
+    let unclosed = rejection(&schema(Format::Avro, "/* a\n*/ \"int\" /*/", &[]));
+    assert!(unclosed.contains("line 2 column 10"), "{unclosed}");
+}

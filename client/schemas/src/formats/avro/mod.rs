@@ -3,6 +3,7 @@
 //! A union is its plain value if it has at most one branch besides null, and otherwise `{"TYPE": value}`. Bytes are
 //! base64. Decimals, dates and times are strings.
 
+mod comments;
 mod decode;
 mod encode;
 mod prepare;

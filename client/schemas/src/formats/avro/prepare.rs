@@ -3,11 +3,13 @@
 //! The parser ignores defaults and rejects some forms that Java accepts. Its search for records that contain themselves
 //! takes exponential time, so this bounds the work beforehand.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
+use super::comments::without_comments;
 use crate::limits::DEPTH_MAX;
+use crate::schema::Reference;
 
 const PRIMITIVES: [&str; 8] = [
     "null", "boolean", "int", "long", "float", "double", "bytes", "string",
@@ -25,12 +27,25 @@ pub(super) struct Preparation {
     pub defaults: HashMap<(String, String), Value>,
     /// Each named type, with the named types of its fields.
     contents: HashMap<String, Vec<String>>,
+    /// The named types of the references. Java parses them first, but the library last.
+    referenced: HashSet<String>,
 }
 
 impl Preparation {
+    pub fn new(references: &[Reference]) -> Result<Preparation, String> {
+        let mut preview = Preparation::default();
+        for reference in references {
+            preview.add(&reference.text)?;
+        }
+        Ok(Preparation {
+            referenced: preview.contents.into_keys().collect(),
+            ..Preparation::default()
+        })
+    }
+
     /// Returns the text for the parser.
     pub fn add(&mut self, text: &str) -> Result<String, String> {
-        let parsed = serde_json::from_str(text);
+        let parsed = serde_json::from_slice(&without_comments(text));
         let mut schema = parsed.map_err(|error| format!("it is not JSON: {error}"))?;
         self.visit(&mut schema, "");
         Ok(schema.to_string())
@@ -40,7 +55,11 @@ impl Preparation {
     fn visit(&mut self, schema: &mut Value, namespace: &str) -> Option<String> {
         let object = match schema {
             Value::String(name) if PRIMITIVES.contains(&name.as_str()) => return None,
-            Value::String(name) => return Some(full_name(name, namespace)),
+            Value::String(name) => {
+                let name = self.resolve(name, namespace);
+                *schema = absolute(&name);
+                return Some(name);
+            }
             Value::Array(branches) => {
                 for branch in branches {
                     self.visit(branch, namespace);
@@ -50,32 +69,17 @@ impl Preparation {
             Value::Object(object) => object,
             _ => return None,
         };
-        if text(object, "logicalType") == Some("decimal") {
-            object.entry("scale").or_insert(0.into());
-            let is_connect = text(object, "connect.name") == Some(CONNECT_DECIMAL);
-            let scale = object["scale"]
-                .as_i64()
-                .and_then(|scale| i32::try_from(scale).ok());
-            if let Some(scale) = scale.filter(|scale| *scale >= 0 || is_connect)
-                && object.get("precision").is_some_and(Value::is_u64)
-            {
-                // The parser takes only an unsigned scale, so a negative one passes through it in two's complement.
-                object.insert("scale".to_owned(), scale.cast_unsigned().into());
-            } else {
-                // The specification says to ignore an invalid logical type.
-                for key in ["logicalType", "scale", "precision"] {
-                    object.remove(key);
-                }
-            }
+        if text(object, "type") == Some("error") && object.contains_key("fields") {
+            object.insert("type".to_owned(), "record".into());
         }
+        remove_unused_attributes(object);
         let inner = match text(object, "type").unwrap_or_default() {
             "record" | "enum" | "fixed" => {
                 let namespace = text(object, "namespace").unwrap_or(namespace);
                 let name = full_name(text(object, "name")?, namespace);
                 match self.contents.contains_key(&name) {
                     // Several references can include the same definition.
-                    true if name.contains('.') => *schema = name.as_str().into(),
-                    true => *schema = format!(".{name}").into(),
+                    true => *schema = absolute(&name),
                     false => self.define(&name, object),
                 }
                 return Some(name);
@@ -88,9 +92,19 @@ impl Preparation {
                 return self.visit(schema, namespace);
             }
         };
-        object.remove("name");
         self.visit(object.get_mut(inner)?, namespace);
         None
+    }
+
+    /// A name that the enclosing namespace lacks can be that of a type without a namespace.
+    fn resolve(&self, name: &str, namespace: &str) -> String {
+        let is_defined =
+            |name: &str| self.contents.contains_key(name) || self.referenced.contains(name);
+        let qualified = full_name(name, namespace);
+        match !is_defined(&qualified) && is_defined(name) {
+            true => name.to_owned(),
+            false => qualified,
+        }
     }
 
     fn define(&mut self, name: &str, object: &mut Map<String, Value>) {
@@ -145,6 +159,48 @@ impl Preparation {
         }
         sizes.insert(name, (size, height));
         Ok(size)
+    }
+}
+
+/// An attribute that a type does not use may have any value, but the parser checks all that it knows.
+fn remove_unused_attributes(object: &mut Map<String, Value>) {
+    let (used, may_be_decimal): (&[&str], _) = match text(object, "type").unwrap_or_default() {
+        "record" => (&["name", "fields"], false),
+        "enum" => (&["name", "symbols"], false),
+        "fixed" => (&["name", "size"], true),
+        "array" => (&["items"], false),
+        "map" => (&["values"], false),
+        other => (&[], other == "bytes"),
+    };
+    let scale = decimal_scale(object).filter(|_| may_be_decimal);
+    object.retain(|key, value| match key.as_str() {
+        "type" => true,
+        "namespace" => value.is_string() && used.contains(&"name"),
+        // The specification says to ignore an invalid logical type.
+        "logicalType" => value.is_string() && (*value != "decimal" || scale.is_some()),
+        "precision" => scale.is_some(),
+        key => used.contains(&key),
+    });
+    if let Some(scale) = scale {
+        // The parser takes only an unsigned scale, so a negative one passes through it in two's complement.
+        object.insert("scale".to_owned(), scale.cast_unsigned().into());
+    }
+}
+
+/// `None` unless the attributes describe a decimal.
+fn decimal_scale(object: &Map<String, Value>) -> Option<i32> {
+    let is_decimal = text(object, "logicalType")? == "decimal" && object.get("precision")?.is_u64();
+    let is_connect = text(object, "connect.name") == Some(CONNECT_DECIMAL);
+    let scale = object.get("scale").map_or(Some(0), Value::as_i64)?;
+    let scale = i32::try_from(scale).ok()?;
+    (is_decimal && (scale >= 0 || is_connect)).then_some(scale)
+}
+
+/// Refers to a type from within any namespace.
+fn absolute(full_name: &str) -> Value {
+    match full_name.contains('.') {
+        true => full_name.into(),
+        false => format!(".{full_name}").into(),
     }
 }
 

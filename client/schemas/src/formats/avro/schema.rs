@@ -70,7 +70,7 @@ pub(super) struct Field {
 
 impl AvroSchema {
     pub fn parse(schema: &Schema) -> Result<AvroSchema, String> {
-        let mut preparation = Preparation::default();
+        let mut preparation = Preparation::new(&schema.references)?;
         let root = preparation.add(&schema.text)?;
         let references = schema.references.iter();
         let references = references.map(|reference| preparation.add(&reference.text));
