@@ -61,6 +61,12 @@ impl Decimal {
     }
 }
 
+/// Reads a whole number that is written as a float, such as `7.0` or `1e3`. From 2^53, its writer may have rounded it.
+pub(super) fn whole_float(text: &str) -> Option<i64> {
+    let number = i64::try_from(Decimal::parse(text)?.with_scale(0)?.unscaled).ok()?;
+    (number.unsigned_abs() < 1 << f64::MANTISSA_DIGITS).then_some(number)
+}
+
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match usize::try_from(self.scale) {

@@ -122,6 +122,12 @@ fn input_may_use_other_forms() {
         ),
         (&instant, "1000", r#""1970-01-01T00:00:01Z""#),
         (r#"["null","string"]"#, r#"{"string":"a"}"#, r#""a""#),
+        (r#""long""#, "7.0", "7"),
+        (r#"["null","int"]"#, "-1.2e3", "-1200"),
+        (r#"["string","long"]"#, "7.0", r#"{"long":7}"#),
+        (r#"["long","double"]"#, "7.0", r#"{"double":7.0}"#),
+        (r#"["long","double"]"#, r#"{"long":7}"#, r#"{"long":7}"#),
+        (r#"["long","double"]"#, r#"{"long":7.0}"#, r#"{"long":7}"#),
         (r#"["int","long"]"#, "4294967296", r#"{"long":4294967296}"#),
     ] {
         assert_eq!(avro(text).round_trip(json), canonical);
@@ -155,6 +161,7 @@ fn json_that_does_not_fit_is_refused_with_its_path() {
             "at .id: expected a 64-bit integer",
         ),
         (r#"{"id":1.5}"#, "found 1.5"),
+        (r#"{"id":9007199254740992.0}"#, "expected a 64-bit integer"),
         (r#"{"id":1,"note":5}"#, "at .note: expected string, found 5"),
         (r#"{"id":1,"tip":"0.001"}"#, "2 of them after the point"),
         (r#"{"id":1,"tip":"100"}"#, "up to 4 digits"),

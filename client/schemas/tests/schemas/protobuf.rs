@@ -47,6 +47,7 @@ fn numbers_are_not_rounded() {
     let expected = r#"{"signed_id":"-9007199254740993","u":"18446744073709551615","d":0.30000000000000004,"m":{"a":"1","b":"2","c":"3"}}"#;
     assert_eq!(codec.round_trip(json), expected);
     assert_eq!(codec.round_trip(expected), expected);
+    assert_eq!(codec.encode(r#"{"u":7.0}"#).unwrap(), b"\0\x10\x07");
     for wrong in [
         r#"{"u":18446744073709551616}"#,
         r#"{"u":9007199254740993.0}"#,

@@ -4,7 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-use super::super::decimal::Decimal;
+use super::super::decimal::{Decimal, whole_float};
 use super::super::json::{self, Json};
 use super::schema::{AvroSchema, DecimalType, Field, Kind, Type};
 use super::time::Time;
@@ -36,6 +36,7 @@ pub(in crate::formats) fn encode(
         types: &schema.types,
         out,
         steps: 0,
+        refused_floats: 0,
         exceeded: None,
     };
     let written = writer.write(0, &json, Context::default());
@@ -73,12 +74,16 @@ struct Context {
     depth: usize,
     /// A schema's default has bytes as Latin-1, also those of a decimal.
     is_default: bool,
+    /// A float such as `7.0` is not an integer.
+    is_strict: bool,
 }
 
 struct Writer<'a> {
     types: &'a [Type],
     out: &'a mut Vec<u8>,
     steps: usize,
+    /// How often an integer was refused only because of [`Context::is_strict`].
+    refused_floats: usize,
     /// Once a limit is exceeded, no other branch of a union is tried.
     exceeded: Option<String>,
 }
@@ -92,11 +97,14 @@ impl Writer<'_> {
             (Kind::Null, Json::Null) => {}
             (Kind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
             (Kind::Int(time), _) => {
-                let number = integer(json, *time).filter(|number| i32::try_from(*number).is_ok());
+                let number = self
+                    .integer(json, *time, context)
+                    .filter(|number| i32::try_from(*number).is_ok());
                 self.long(number.ok_or_else(|| not_an_integer(32, *time, json))?);
             }
             (Kind::Long(time), _) => {
-                self.long(integer(json, *time).ok_or_else(|| not_an_integer(64, *time, json))?);
+                let number = self.integer(json, *time, context);
+                self.long(number.ok_or_else(|| not_an_integer(64, *time, json))?);
             }
             (Kind::Float, _) => self.out.extend(float(json, f32::is_finite)?.to_le_bytes()),
             (Kind::Double, _) => self.out.extend(float(json, f64::is_finite)?.to_le_bytes()),
@@ -146,10 +154,41 @@ impl Writer<'_> {
                     is_tagged,
                 },
                 _,
-            ) => self.union(branches, *is_tagged, json, context)?,
+            ) => {
+                // A branch that takes `7.0` as a float or a decimal precedes one that takes it as an integer.
+                let (is_strict, refused) = (context.is_strict || *is_tagged, self.refused_floats);
+                let written = self.union(
+                    branches,
+                    *is_tagged,
+                    json,
+                    Context {
+                        is_strict,
+                        ..context
+                    },
+                );
+                if written.is_ok()
+                    || is_strict == context.is_strict
+                    || self.refused_floats == refused
+                {
+                    return written;
+                }
+                self.union(branches, *is_tagged, json, context)?;
+            }
             _ => return Err(unexpected(&expected.name, json).into()),
         }
         Ok(())
+    }
+
+    fn integer(&mut self, json: &Json, time: Option<Time>, context: Context) -> Option<i64> {
+        match json {
+            Json::Number(digits) => digits.parse().ok().or_else(|| {
+                let number = whole_float(digits)?;
+                self.refused_floats += usize::from(context.is_strict);
+                (!context.is_strict).then_some(number)
+            }),
+            Json::String(text) => time?.parse(text),
+            _ => None,
+        }
     }
 
     fn check_limits(&mut self, depth: usize) -> Result<(), String> {
@@ -276,14 +315,6 @@ fn unexpected(expected: &str, json: &Json) -> String {
         Json::Object(_) => "an object".to_owned(),
     };
     format!("expected {expected:.200}, found {found}")
-}
-
-fn integer(json: &Json, time: Option<Time>) -> Option<i64> {
-    match json {
-        Json::Number(digits) => digits.parse().ok(),
-        Json::String(text) => time?.parse(text),
-        _ => None,
-    }
 }
 
 fn not_an_integer(bits: u8, time: Option<Time>, json: &Json) -> String {

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use prost_reflect::{Kind, MessageDescriptor};
 
-use super::super::decimal::Decimal;
+use super::super::decimal::{Decimal, whole_float};
 use super::super::json::Json;
 use super::field_names;
 
@@ -60,6 +60,8 @@ pub(super) fn before_encoding(json: &mut Json, message: MessageDescriptor) -> Re
                     ("scale".into(), Json::Number(decimal.scale.to_string())),
                 ]);
             } else if has_64_bits(kind) {
+                let text =
+                    whole_float(text).map_or_else(|| text.to_owned(), |number| number.to_string());
                 let is_unsigned = matches!(kind, Kind::Uint64 | Kind::Fixed64)
                     || is_message(kind, &["google.protobuf.UInt64Value"]);
                 let (fits, sign) = match is_unsigned {
@@ -69,7 +71,7 @@ pub(super) fn before_encoding(json: &mut Json, message: MessageDescriptor) -> Re
                 if !fits {
                     return Err(format!("expected {sign} 64-bit integer, found {text:.60}"));
                 }
-                *json = Json::String(text.to_owned());
+                *json = Json::String(text);
             }
             Ok(())
         },
