@@ -9,6 +9,7 @@ use serde_json::Value;
 use url::Url;
 
 use super::json::Json;
+use super::patterns;
 use crate::conversion::too_slow;
 use crate::limits::{ENCODED_VALUES_MAX, VALIDATION_TIME_MAX};
 use crate::schema::{Reference, Schema, read_text};
@@ -45,8 +46,7 @@ impl Validator {
             references: schema.references.clone(),
             may_read_files: schema.file.is_some(),
         }));
-        let root = serde_json::from_str(&schema.text);
-        let root = root.map_err(|error| format!("it is not JSON: {error}"))?;
+        let root = parse(&schema.text).map_err(|error| format!("it is not JSON: {error}"))?;
         let mut schemas = Schemas::new();
         let describe = |error| joined(&format!("{error:#}"));
         compiler.add_resource(&location, root).map_err(describe)?;
@@ -81,6 +81,12 @@ impl Validator {
     }
 }
 
+fn parse(text: &str) -> serde_json::Result<Value> {
+    let mut schema = serde_json::from_str(text)?;
+    patterns::rewrite(&mut schema);
+    Ok(schema)
+}
+
 fn with_large_stack<T: Send>(work: impl FnOnce() -> Result<T, String> + Send) -> Result<T, String> {
     std::thread::scope(|scope| {
         let builder = std::thread::Builder::new().stack_size(STACK_BYTES);
@@ -111,12 +117,12 @@ impl UrlLoader for Loader {
         };
         let named = self.references.iter().filter(is_named);
         if let Some(reference) = named.max_by_key(|reference| reference.name.len()) {
-            return Ok(serde_json::from_str(&reference.text)?);
+            return Ok(parse(&reference.text)?);
         }
         let parsed = Url::parse(url)?;
         match parsed.to_file_path() {
             Ok(path) if self.may_read_files && parsed.scheme() == "file" => {
-                Ok(serde_json::from_str(&read_text(&path)?)?)
+                Ok(parse(&read_text(&path)?)?)
             }
             _ if self.may_read_files => Err("only local files can be referenced".into()),
             _ => Err("it is not among the schema's references in the registry".into()),

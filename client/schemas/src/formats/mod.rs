@@ -4,6 +4,7 @@ mod avro;
 mod decimal;
 mod json;
 mod json_schema;
+mod patterns;
 mod protobuf;
 
 use crate::conversion::Conversion;

@@ -1,6 +1,7 @@
 //! JSON with a JSON Schema.
 
 use logd_schemas::{Encoder, Format, Schema};
+use serde_json::json;
 
 use crate::support::{Codec, assert_fails, rejection, schema};
 
@@ -49,4 +50,44 @@ fn only_a_file_refers_to_files() {
         reason.contains("not among the schema's references"),
         "{reason}"
     );
+}
+
+#[test]
+fn patterns_have_the_syntax_of_javascript() {
+    for (pattern, fitting, other) in [
+        (r"^[\w-.]+@", "a-b.c@", "a,b@"),
+        (r"^[+-\d]+$", "-1+", ","),
+        (r"^[^[\]]+\.[a-c]$", "ö.b", "[.b"),
+        (r"^{\p{L}{2,3}}$", "{öa}", "{a}"),
+        (r"^\<a\>$", "<a>", "a"),
+        (r"^[\b]\0$", "\u{8}\0", "b0"),
+        (r"^[a-c&&[^b]]$", "a", "b"),
+    ] {
+        let text = json!({"pattern": pattern}).to_string();
+        let root = json!({
+            "properties": {"enum": {"pattern": pattern}, "ref": {"$ref": "text.json"}, "same": {"const": {"pattern": pattern}}},
+            "additionalProperties": {"patternProperties": {pattern: true}, "additionalProperties": false},
+        });
+        let codec = Codec::new(
+            &schema(
+                Format::JsonSchema,
+                &root.to_string(),
+                &[("text.json", &text)],
+            ),
+            None,
+        );
+        for (text, fits) in [(fitting, true), (other, false)] {
+            for value in [
+                json!({"enum": text, "same": {"pattern": pattern}}),
+                json!({"ref": text}),
+                json!({"keys": {text: 1}}),
+            ] {
+                assert_eq!(
+                    codec.encode(&value.to_string()).is_ok(),
+                    fits,
+                    "{pattern} {value}"
+                );
+            }
+        }
+    }
 }
