@@ -392,3 +392,22 @@ fn validation_has_a_deadline_and_can_be_skipped() {
         stored.out(&format!("\0\0\0\0\x09{input}\n"));
     }
 }
+
+#[test]
+fn blank_lines_are_skipped_unless_they_are_null_values() {
+    let (registry, broker) = (registry(), with_orders(&[]));
+    let url = &registry.url();
+    for (options, input, stored) in [
+        ("", format!("{OSLO}\n \t\n{LYON}\n\n"), "stored 2 records"),
+        (
+            " -Z -K | --key-subject orders-key",
+            "\"a\"|\r\n\r\n".to_owned(),
+            "stored 1 record",
+        ),
+        (" -Z", format!("{OSLO}\n\n \n"), "stored 2 records"),
+    ] {
+        let produce = format!("produce orders{options} --schema-registry");
+        let produced = broker.run_with(&line(&produce, url), &input);
+        produced.code(0).says("is blank").says(stored);
+    }
+}

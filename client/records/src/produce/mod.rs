@@ -427,12 +427,8 @@ impl Feed<'_> {
                 }
                 self.note_skipped(&origin, &text);
             }
-            RowKind::Blank => {
-                if !std::mem::replace(&mut self.noted_blank_line, true) {
-                    self.out
-                        .note(&format!("{origin} is blank; such lines are skipped"));
-                }
-            }
+            RowKind::Blank => self.note_blank(&origin),
+            RowKind::Data(_) if self.is_blank_json(&text) => self.note_blank(&origin),
             RowKind::Data(warning) => {
                 if let Some(warning) = warning {
                     self.surprises.add(warning, &origin);
@@ -441,6 +437,20 @@ impl Feed<'_> {
             }
         }
         Ok(())
+    }
+
+    /// With a schema, values are JSON. `-Z` still stores an empty line as null, unless lines have keys.
+    fn is_blank_json(&self, text: &[u8]) -> bool {
+        let is_null =
+            text.is_empty() && self.options.empty_is_null && self.options.key_delimiter.is_none();
+        self.encoders.value.is_some() && text.trim_ascii().is_empty() && !is_null
+    }
+
+    fn note_blank(&mut self, origin: &Origin) {
+        if !std::mem::replace(&mut self.noted_blank_line, true) {
+            self.out
+                .note(&format!("{origin} is blank; such lines are skipped"));
+        }
     }
 
     async fn data_line(
