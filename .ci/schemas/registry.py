@@ -54,7 +54,7 @@ class Registry:
 
     def respond(self, method: str, target: str, body: bytes) -> tuple[int, Json]:
         url = urllib.parse.urlsplit(target)
-        self.requests.append(f"{method} {url.path}")
+        self.requests.append(f"{method} {target}")
         is_serialized = "format=serialized" in url.query
         match method, [urllib.parse.unquote(segment) for segment in url.path.strip("/").split("/")]:
             case "GET", ["schemas", "ids", number]:

@@ -84,7 +84,7 @@ class Setup:
         self.registry.requests.clear()
         dump = self.logctl("consume", topic, "--until-end", "-o", "json", *self.registry_flags()).stdout
         assert [(line["key"], line["value"]) for line in map(json.loads, dump.splitlines())] == shown
-        assert len(set(self.registry.requests)) == len(self.registry.requests) > 0, "each schema is fetched once"
+        assert len(set(self.registry.requests)) == len(self.registry.requests) > 0, "each schema is fetched once for a subject"
         self.logctl("produce", topic, "--input-format", "json", *self.registry_flags(), *encoding, given=dump)
         assert self.read(topic, deserializers, 2 * len(records)) == 2 * records
 

@@ -239,7 +239,10 @@ fn a_forbidden_schema_concerns_only_its_records() {
         .code(0)
         .out(&format!("{forbidden}\n{OSLO}\n{forbidden}\n"));
     consumed.says("is shown as bytes: this user may not read schema 9");
-    assert_eq!(registry.paths(), ["/schemas/ids/9", "/schemas/ids/7"]);
+    assert_eq!(
+        registry.paths(),
+        ["/schemas/ids/9", "/schemas/ids/9", "/schemas/ids/7"]
+    );
     console::wait_for(&broker, "/topics/orders/records?q=city", "id=\"r-0-1\"");
 
     registry.respond("/schemas/ids/9", "401 Unauthorized", "");
@@ -409,5 +412,35 @@ fn blank_lines_are_skipped_unless_they_are_null_values() {
         let produce = format!("produce orders{options} --schema-registry");
         let produced = broker.run_with(&line(&produce, url), &input);
         produced.code(0).says("is blank").says(stored);
+    }
+}
+
+#[test]
+fn keys_and_values_are_decoded_in_the_context_of_their_subjects() {
+    let registry = registry();
+    let url = &registry.url();
+    for (part, field) in [("key", "depot"), ("value", "town")] {
+        let document = json!({"schema": ORDER.replace("city", field)}).to_string();
+        registry.respond(
+            &format!("/schemas/ids/7?subject=orders-{part}"),
+            "200 OK",
+            &document,
+        );
+    }
+    let broker = with_orders(&[("console.schema_registry_url", url)]);
+    let input = format!("{OSLO_ENCODED}|{OSLO_ENCODED}\n");
+    broker
+        .run_with(&["produce", "orders", "-K", "|"], &input)
+        .code(0);
+    let consumed = broker.run(&line("consume orders -e -f %k%v --schema-registry", url));
+    consumed
+        .code(0)
+        .out(r#"{"id":2,"depot":"Oslo"}{"id":2,"town":"Oslo"}"#);
+    for field in ["depot", "town"] {
+        console::wait_for(
+            &broker,
+            &format!("/topics/orders/records?q={field}"),
+            "id=\"r-0-0\"",
+        );
     }
 }

@@ -68,14 +68,19 @@ impl Decoding {
     /// Replaces the key and the value with their JSON. Fails only if the registry does.
     pub async fn decode(&mut self, record: &mut ConsumedRecord) -> Result<Outcomes, Failure> {
         let key = match self.has_encoded_key(record).await {
-            Ok(true) => self.part(self.key_file.as_ref(), &mut record.key).await?,
+            Ok(true) => {
+                let subject = format!("{}-key", record.topic);
+                self.part(self.key_file.as_ref(), &subject, &mut record.key)
+                    .await?
+            }
             // Plain keys are common beside encoded values, so they need no explanation.
             Ok(false) => Outcome::Unchanged,
             Err(error) if error.concerns_one_schema() => Outcome::Failed(error.to_string()),
             Err(error) => return Err(failure(error)),
         };
+        let subject = format!("{}-value", record.topic);
         let value = self
-            .part(self.value_file.as_ref(), &mut record.value)
+            .part(self.value_file.as_ref(), &subject, &mut record.value)
             .await?;
         let outcomes = Outcomes { key, value };
         self.report(record, "key", &outcomes.key);
@@ -102,11 +107,12 @@ impl Decoding {
     async fn part(
         &self,
         file: Option<&Decoder>,
+        subject: &str,
         part: &mut Option<Bytes>,
     ) -> Result<Outcome, Failure> {
         let decoded = match (&part, file, &self.registry) {
             (Some(bytes), Some(decoder), _) => decoder.decode(bytes),
-            (Some(bytes), None, Some(registry)) => with_registry(registry, bytes).await?,
+            (Some(bytes), None, Some(registry)) => with_registry(registry, subject, bytes).await?,
             _ => return Ok(Outcome::Unchanged),
         };
         Ok(decoded.map_or_else(Outcome::Failed, |decoded| {
@@ -156,14 +162,15 @@ fn from_file(
 /// The inner error concerns only these bytes.
 async fn with_registry(
     registry: &Registry,
+    subject: &str,
     bytes: &[u8],
 ) -> Result<Result<Decoded, String>, Failure> {
     let Some(id) = logd_schemas::schema_id(bytes) else {
         return Ok(Err(NO_PREFIX.to_owned()));
     };
-    let decoder = match registry.cached(id) {
+    let decoder = match registry.cached(id, subject) {
         Some(known) => known,
-        None => registry.decoder(id).await,
+        None => registry.decoder(id, subject).await,
     };
     match decoder {
         Ok(decoder) => Ok(decoder.decode(bytes)),

@@ -38,7 +38,8 @@ pub struct RegistrySettings {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Resource {
-    Id(u32),
+    /// Each context counts its own IDs. The registry finds the context by the subject, or else takes the default one.
+    Id { id: u32, subject: Option<String> },
     /// `None` is the latest version.
     Version {
         subject: String,
@@ -49,7 +50,7 @@ pub(super) enum Resource {
 impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Resource::Id(id) => write!(f, "schema {id}"),
+            Resource::Id { id, .. } => write!(f, "schema {id}"),
             Resource::Version { subject, version } => match version {
                 Some(version) => write!(f, "version {version} of subject {subject:?}"),
                 None => write!(f, "subject {subject:?}"),
@@ -61,7 +62,13 @@ impl fmt::Display for Resource {
 impl Resource {
     fn path(&self) -> String {
         match self {
-            Resource::Id(id) => format!("schemas/ids/{id}"),
+            Resource::Id { id, subject } => match subject {
+                Some(subject) => format!(
+                    "schemas/ids/{id}?subject={}",
+                    utf8_percent_encode(subject, ESCAPED)
+                ),
+                None => format!("schemas/ids/{id}"),
+            },
             Resource::Version { subject, version } => {
                 let subject = utf8_percent_encode(subject, ESCAPED);
                 match version {
@@ -80,6 +87,8 @@ pub(super) struct Document {
     pub text: String,
     /// Only in the response for a subject.
     pub id: Option<u32>,
+    /// With its context, unless that is the default one. Older registries omit it in the response for an ID.
+    subject: Option<String>,
     #[serde(rename = "schemaType")]
     format: Option<String>,
     references: Option<Vec<Link>>,
@@ -120,8 +129,10 @@ fn context(subject: &str) -> Option<&str> {
 }
 
 impl Document {
-    /// `subject` is the one by which the document was requested, or empty.
-    pub fn links(&self, subject: &str) -> Vec<Link> {
+    /// `requested` is the subject by which the document was requested.
+    pub fn links(&self, requested: &str) -> Vec<Link> {
+        let own = self.subject.as_deref().filter(|own| context(own).is_some());
+        let subject = own.unwrap_or(requested);
         Vec::from_iter(
             self.references
                 .iter()

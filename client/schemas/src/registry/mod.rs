@@ -28,12 +28,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Whether a subject exists, and when it is looked up again unless it does.
 type Existence = (Result<bool, Error>, Instant);
 
+/// An ID, and the subject of the keys or values that have it.
+type SchemaKey = (u32, String);
+
 pub struct Registry {
     api: Api,
     timeout: Duration,
-    decoders: Mutex<Cache<u32, Arc<Decoder>>>,
+    decoders: Mutex<Cache<SchemaKey, Arc<Decoder>>>,
     /// Apart from the decoders, so that binary data that only looks like a prefix evicts none of them.
-    failures: Mutex<Cache<u32, (Error, Instant)>>,
+    failures: Mutex<Cache<SchemaKey, (Error, Instant)>>,
     subjects: Mutex<Cache<String, Existence>>,
     /// The schemas that others refer to. Locked during a fetch, so that concurrent callers share its result.
     referenced: tokio::sync::Mutex<Cache<Resource, Arc<Document>>>,
@@ -66,29 +69,35 @@ impl Registry {
     }
 
     /// What [`Registry::decoder`] returns, if that needs no request.
-    pub fn cached(&self, id: u32) -> Option<Result<Arc<Decoder>, Error>> {
-        if let Some(decoder) = self.decoders.lock().get(&id) {
+    pub fn cached(&self, id: u32, subject: &str) -> Option<Result<Arc<Decoder>, Error>> {
+        let key = (id, subject.to_owned());
+        if let Some(decoder) = self.decoders.lock().get(&key) {
             return Some(Ok(decoder));
         }
-        let (error, expiry) = self.failures.lock().get(&id)?;
+        let (error, expiry) = self.failures.lock().get(&key)?;
         (Instant::now() < expiry).then_some(Err(error))
     }
 
-    /// The decoder for the schema with this ID.
-    pub fn decoder(&self, id: u32) -> BoxFuture<'_, Result<Arc<Decoder>, Error>> {
+    /// The decoder for the schema with this ID. `subject` is `TOPIC-key` or `TOPIC-value`, and need not exist.
+    pub fn decoder<'a>(
+        &'a self,
+        id: u32,
+        subject: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<Decoder>, Error>> {
         Box::pin(async move {
             let deadline = Instant::now() + self.timeout;
             let referenced = timeout_at(deadline, self.referenced.lock()).await;
             let mut referenced = referenced.map_err(|_| self.api.timed_out(self.timeout))?;
-            if let Some(known) = self.cached(id) {
+            if let Some(known) = self.cached(id, subject) {
                 return known;
             }
-            let compiled = self.compile(id, &mut referenced, deadline).await;
+            let compiled = self.compile(id, subject, &mut referenced, deadline).await;
+            let key = (id, subject.to_owned());
             match &compiled {
-                Ok((decoder, bytes)) => self.decoders.lock().insert(id, decoder.clone(), *bytes),
+                Ok((decoder, bytes)) => self.decoders.lock().insert(key, decoder.clone(), *bytes),
                 Err(error) if error.concerns_one_schema() => {
                     let failure = (error.clone(), Instant::now() + FAILURE_LIFETIME);
-                    self.failures.lock().insert(id, failure, 0);
+                    self.failures.lock().insert(key, failure, 0);
                 }
                 Err(_) => {}
             }
@@ -154,14 +163,22 @@ impl Registry {
     async fn compile(
         &self,
         id: u32,
+        subject: &str,
         referenced: &mut Cache<Resource, Arc<Document>>,
         deadline: Instant,
     ) -> Result<(Arc<Decoder>, usize), Error> {
-        let document = self.fetch(&Resource::Id(id), deadline).await?;
+        let by_id = |subject| Resource::Id { id, subject };
+        let document = match self.fetch(&by_id(Some(subject.to_owned())), deadline).await {
+            // Subjects can be named after their records, and some registries then refuse the topic's.
+            Err(Error::NotFound(_) | Error::Forbidden(_)) => {
+                self.fetch(&by_id(None), deadline).await?
+            }
+            fetched => fetched?,
+        };
         let mut schema = document.schema(id)?;
         // JSON is decoded without its schema.
         if schema.format != Format::JsonSchema {
-            self.resolve(document.links(""), &mut schema, referenced, deadline)
+            self.resolve(document.links(subject), &mut schema, referenced, deadline)
                 .await?;
         }
         let bytes = schema.bytes();

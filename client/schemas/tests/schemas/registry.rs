@@ -40,19 +40,20 @@ async fn each_schema_and_reference_is_fetched_once() {
     stub.register(3, "a", record("A", "Middle"));
     stub.register(4, "b", record("B", "Middle"));
     let registry = client(&stub);
-    for decoder in join_all([3, 4, 3, 4].map(|id| registry.decoder(id))).await {
+    for decoder in join_all([3, 4, 3, 4].map(|id| registry.decoder(id, "t-value"))).await {
         let decoded = decoder.unwrap().decode(b"\0\0\0\0\x03\x02").unwrap();
         assert_eq!(decoded.json, br#"{"f":{"f":{"f":1}}}"#);
     }
     for _ in 0..2 {
         let missing = Error::NotFound("the registry has no schema 9".into());
-        assert_eq!(registry.decoder(9).await.err(), Some(missing));
+        assert_eq!(registry.decoder(9, "t-value").await.err(), Some(missing));
     }
     let expected = [
         "/schemas/ids/3",
         "/subjects/shop%2FMiddle/versions/1",
         "/subjects/shop%2FInner/versions/1",
         "/schemas/ids/4",
+        "/schemas/ids/9",
         "/schemas/ids/9",
     ];
     assert_eq!(stub.paths(), expected);
@@ -67,10 +68,10 @@ async fn the_cache_keeps_what_was_used_last() {
     let registry = client(&stub);
     for id in 1..=9 {
         stub.respond(&format!("/schemas/ids/{id}"), "200 OK", &large);
-        assert!(registry.decoder(id).await.is_ok());
-        assert!(registry.cached(1).is_some());
+        assert!(registry.decoder(id, "t-value").await.is_ok());
+        assert!(registry.cached(1, "t-value").is_some());
     }
-    assert!(registry.cached(2).is_none() && registry.cached(3).is_some());
+    assert!(registry.cached(2, "t-value").is_none() && registry.cached(3, "t-value").is_some());
 }
 
 #[tokio::test]
@@ -93,7 +94,7 @@ async fn references_are_bounded() {
         ),
         (100, "more than 100 references"),
     ] {
-        let error = registry.decoder(id).await.err().unwrap();
+        let error = registry.decoder(id, "t-value").await.err().unwrap();
         assert!(
             error.concerns_one_schema() && error.to_string().contains(expected),
             "{error:?}"
@@ -119,7 +120,7 @@ async fn a_refusal_says_what_to_check_and_is_not_cached() {
         (&redirect, "redirects are not followed"),
     ] {
         stub.respond("/base/schemas/ids/1", status, r#"{"message":"hunter2"}"#);
-        let Some(Error::Refused(message)) = registry.decoder(1).await.err() else {
+        let Some(Error::Refused(message)) = registry.decoder(1, "t-value").await.err() else {
             panic!("{status} is not a refusal");
         };
         assert!(
@@ -139,7 +140,12 @@ async fn a_failing_registry_is_asked_again_until_the_timeout() {
         timeout: Duration::from_millis(50),
         ..settings(&stub.url())
     });
-    let error = impatient.unwrap().decoder(1).await.err().unwrap();
+    let error = impatient
+        .unwrap()
+        .decoder(1, "t-value")
+        .await
+        .err()
+        .unwrap();
     let expected = format!("cannot reach the schema registry at {}: ", stub.url());
     assert!(
         matches!(&error, Error::Unreachable(why) if why.starts_with(&expected)),
@@ -155,7 +161,11 @@ async fn a_failing_registry_is_asked_again_until_the_timeout() {
         }
         stub.register(1, "s", record("R", "int"));
     };
-    assert!(tokio::join!(registry.decoder(1), recovery).0.is_ok());
+    assert!(
+        tokio::join!(registry.decoder(1, "t-value"), recovery)
+            .0
+            .is_ok()
+    );
 }
 
 #[test]
@@ -194,5 +204,42 @@ async fn a_reference_is_in_the_context_of_its_subject() {
     for subject in [":.prod:outer", ":.test:outer"] {
         let schema = client(&stub).subject(subject, None).await.unwrap();
         assert_eq!(schema.references.len(), 2);
+    }
+}
+
+#[tokio::test]
+async fn an_id_is_looked_up_in_the_context_of_its_topic() {
+    let stub = StubRegistry::start();
+    stub.register(1, "refunds-value", record("Refund", "int"));
+    stub.register(2, "%3A.prod%3Ashop%2FInner", record("Inner", "int"));
+    let mut order = record("Order", "Inner");
+    order["subject"] = ":.prod:orders-value".into();
+    for (subject, status, body) in [
+        ("orders-value", "200 OK", order),
+        (
+            "unknown-value",
+            "404 Not Found",
+            json!({"error_code": 40403}),
+        ),
+        ("forbidden-value", "403 Forbidden", json!({})),
+    ] {
+        stub.respond(
+            &format!("/schemas/ids/1?subject={subject}"),
+            status,
+            &body.to_string(),
+        );
+    }
+    let registry = client(&stub);
+    for (subject, json) in [
+        ("refunds-value", r#"{"f":1}"#),
+        ("orders-value", r#"{"f":{"f":1}}"#),
+        ("unknown-value", r#"{"f":1}"#),
+        ("forbidden-value", r#"{"f":1}"#),
+    ] {
+        let decoder = registry.decoder(1, subject).await.unwrap();
+        assert_eq!(
+            decoder.decode(b"\0\0\0\0\x01\x02").unwrap().json,
+            json.as_bytes()
+        );
     }
 }

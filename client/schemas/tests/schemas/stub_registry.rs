@@ -14,7 +14,7 @@ pub struct StubRegistry {
 
 #[derive(Default)]
 struct State {
-    /// By path: the status, which further header lines may follow, and the body.
+    /// By path, with or without a query: the status, which further header lines may follow, and the body.
     responses: BTreeMap<String, (String, String)>,
     /// The head of each request.
     requests: Vec<String>,
@@ -91,11 +91,12 @@ fn serve(mut stream: TcpStream, state: &Mutex<State>) {
     let head = Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n");
     let mut state = lock(state);
     let unknown = || ("404 Not Found".into(), r#"{"error_code":40403}"#.into());
-    let (status, body) = state
-        .responses
-        .get(path(&head))
-        .cloned()
-        .unwrap_or_else(unknown);
+    let exact = head
+        .split(' ')
+        .nth(1)
+        .and_then(|target| state.responses.get(target));
+    let response = exact.or_else(|| state.responses.get(path(&head)));
+    let (status, body) = response.cloned().unwrap_or_else(unknown);
     state.requests.push(head);
     drop(state);
     let length = body.len();

@@ -33,6 +33,7 @@ impl Attempts {
 pub(super) struct Decoding {
     registry: Option<Arc<Registry>>,
     key_subject: String,
+    value_subject: String,
     runtime: Handle,
     /// Set by the first key or value with a prefix.
     deadline: OnceLock<Instant>,
@@ -47,6 +48,7 @@ impl Decoding {
         Arc::new(Decoding {
             registry: viewer.schema_registry().filter(|_| decodes).cloned(),
             key_subject: format!("{topic}-key"),
+            value_subject: format!("{topic}-value"),
             runtime: Handle::current(),
             deadline: OnceLock::new(),
             trouble: OnceLock::new(),
@@ -57,22 +59,24 @@ impl Decoding {
     pub fn decode(&self, record: &Record<'_>) -> Attempts {
         Attempts {
             key: record.key.and_then(|key| self.attempt_key(key)),
-            value: record.value.and_then(|value| self.attempt(value)),
+            value: record
+                .value
+                .and_then(|value| self.attempt(value, &self.value_subject)),
         }
     }
 
-    fn attempt(&self, bytes: &[u8]) -> Attempt {
+    fn attempt(&self, bytes: &[u8], subject: &str) -> Attempt {
         let (registry, id) = (self.registry.as_ref()?, logd_schemas::schema_id(bytes)?);
         if Instant::now() > *self.deadline.get_or_init(|| Instant::now() + TIME_MAX) {
             let why = format!("decoding took more than {} s", TIME_MAX.as_secs());
             self.trouble.get_or_init(|| why.clone());
             return Some(Err(why));
         }
-        let decoder = match registry.cached(id) {
+        let decoder = match registry.cached(id, subject) {
             Some(known) => known.map_err(|error| error.to_string()),
             None => {
-                let shared = registry.clone();
-                let request = async move { shared.decoder(id).await };
+                let (shared, subject) = (registry.clone(), subject.to_owned());
+                let request = async move { shared.decoder(id, &subject).await };
                 self.fetch(registry, &format!("schema {id}"), request)
             }
         };
@@ -82,7 +86,7 @@ impl Decoding {
     fn attempt_key(&self, key: &[u8]) -> Attempt {
         let registry = self.registry.as_ref()?;
         if logd_schemas::schema_id(key).is_none() || !logd_schemas::may_be_long(key) {
-            return self.attempt(key);
+            return self.attempt(key, &self.key_subject);
         }
         let has_subject = match registry.cached_subject(&self.key_subject) {
             Some(known) => known.map_err(|error| error.to_string()),
@@ -97,7 +101,7 @@ impl Decoding {
             }
         };
         match has_subject {
-            Ok(true) => self.attempt(key),
+            Ok(true) => self.attempt(key, &self.key_subject),
             Ok(false) => None,
             Err(why) => Some(Err(why)),
         }
