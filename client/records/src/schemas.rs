@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logd_schemas::{Error, Registry, RegistrySettings};
+use logd_schemas::{Credentials, Error, Registry, RegistrySettings};
 
 pub(crate) const HEADING: &str = "Schemas";
 
@@ -21,6 +21,14 @@ pub(crate) struct SchemaOptions {
     /// File whose first line is that user's password
     #[arg(long, value_name = "FILE", requires = "schema_registry_user")]
     schema_registry_password_file: Option<PathBuf>,
+    /// File whose first line is a bearer token for the registry; it is read again for each request
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "schema_registry",
+        conflicts_with = "schema_registry_user"
+    )]
+    schema_registry_token_file: Option<PathBuf>,
     /// CA certificates for the registry, or a directory that also has a client certificate, as for --tls [default: the
     /// system's]
     #[arg(long, value_name = "PATH", requires = "schema_registry")]
@@ -45,9 +53,13 @@ impl SchemaOptions {
             return Ok(None);
         };
         let user = self.schema_registry_user.clone();
+        let (password_file, token_file) = (
+            self.schema_registry_password_file.clone(),
+            self.schema_registry_token_file.clone(),
+        );
         let registry = Registry::new(RegistrySettings {
             url,
-            login: user.zip(self.schema_registry_password_file.clone()),
+            credentials: Credentials::select(user.zip(password_file), token_file),
             tls: self.schema_registry_tls.clone(),
             allow_cleartext: context.access.allows_cleartext,
             timeout: context.timeout(),

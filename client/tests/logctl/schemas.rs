@@ -444,3 +444,24 @@ fn keys_and_values_are_decoded_in_the_context_of_their_subjects() {
         );
     }
 }
+
+#[test]
+fn logctl_and_the_console_send_a_bearer_token() {
+    let (registry, file) = (registry(), tempfile::NamedTempFile::new().expect("a file"));
+    std::fs::write(&file, "hunter2\n").expect("it is written");
+    let (url, file) = (&registry.url(), file.path().to_str().expect("UTF-8"));
+    let broker = with_orders(&[
+        ("console.schema_registry_url", url),
+        ("console.schema_registry_token_file", file),
+    ]);
+    let produce = format!("produce orders --schema-registry {url} --schema-registry-token-file");
+    broker.run_with(&line(&produce, file), OSLO).code(0);
+    console::wait_for(&broker, "/topics/orders/records?q=city", "id=\"r-0-0\"");
+    assert_eq!(
+        registry.paths(),
+        ["/subjects/orders-value/versions/latest", "/schemas/ids/7"]
+    );
+    for head in registry.requests() {
+        assert!(head.contains("authorization: Bearer hunter2"), "{head}");
+    }
+}

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::ConsoleConfig;
 use logd_network::http::{Client, MountedSite};
-use logd_schemas::{Registry, RegistrySettings};
+use logd_schemas::{Credentials, Registry, RegistrySettings};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,8 +85,16 @@ fn schema_registry(config: &ConsoleConfig) -> Result<Option<Registry>, String> {
     if user.is_some() != password_file.is_some() {
         return Err("set both console.schema_registry_user and console.schema_registry_password_file, or neither".into());
     }
+    let token_file = config.schema_registry_token_file.clone();
+    if user.is_some() && token_file.is_some() {
+        return Err(
+            "set only one of console.schema_registry_user and console.schema_registry_token_file"
+                .into(),
+        );
+    }
+    let credentials = Credentials::select(user.clone().zip(password_file.clone()), token_file);
     let Some(url) = config.schema_registry_url.clone() else {
-        return match user.is_some() || config.schema_registry_tls.is_some() {
+        return match credentials.is_some() || config.schema_registry_tls.is_some() {
             true => Err(
                 "the console.schema_registry_* settings need console.schema_registry_url".into(),
             ),
@@ -95,7 +103,7 @@ fn schema_registry(config: &ConsoleConfig) -> Result<Option<Registry>, String> {
     };
     let registry = Registry::new(RegistrySettings {
         url,
-        login: user.clone().zip(password_file.clone()),
+        credentials,
         tls: config.schema_registry_tls.clone(),
         allow_cleartext: false,
         timeout: SCHEMA_TIMEOUT,

@@ -5,15 +5,13 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use logd_client_core::Tls;
 use logd_client_tools::properties::http::{self, HttpError, SendError, StatusCode};
-use logd_crypto::Secret;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use url::{Host, Url};
 
+use super::credentials::{Authorization, Credentials};
 use crate::error::{Error, one_line};
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::schema::{Format, Schema};
@@ -26,11 +24,10 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 #[derive(Clone, Debug)]
 pub struct RegistrySettings {
     pub url: String,
-    /// The user name and the password file for basic authentication.
-    pub login: Option<(String, PathBuf)>,
+    pub credentials: Option<Credentials>,
     /// A file of CA certificates, or a directory that also has a client certificate. `None`: the system's CAs.
     pub tls: Option<PathBuf>,
-    /// Whether a password may go to an `http` URL beyond loopback.
+    /// Whether credentials may go to an `http` URL beyond loopback.
     pub allow_cleartext: bool,
     /// For one schema with its references, including retries.
     pub timeout: Duration,
@@ -167,11 +164,10 @@ struct ErrorResponse {
     error_code: u32,
 }
 
-/// Not `Debug`, because a header has the password.
 pub(super) struct Api {
     url: Url,
     tls: Option<Tls>,
-    headers: Vec<(&'static str, String)>,
+    authorization: Option<Authorization>,
     timeout: Duration,
 }
 
@@ -188,18 +184,12 @@ impl Api {
         let tls = tls
             .transpose()
             .map_err(|error| refused(format!("TLS for the schema registry: {error}")))?;
-        let accepted = "application/vnd.schemaregistry.v1+json, application/json";
-        let mut headers = vec![("accept", accepted.to_owned())];
-        if let Some((user, file)) = &settings.login {
-            let password = Secret::read(file)
-                .map_err(|error| refused(format!("password file {}: {error}", file.display())))?;
-            let login = BASE64.encode(format!("{user}:{}", password.expose()));
-            headers.push(("authorization", format!("Basic {login}")));
-        }
+        let authorization = settings.credentials.as_ref().map(Authorization::load);
+        let authorization = authorization.transpose().map_err(refused)?;
         Ok(Api {
             url,
             tls,
-            headers,
+            authorization,
             timeout: settings.timeout,
         })
     }
@@ -207,9 +197,19 @@ impl Api {
     pub async fn get(&self, resource: &Resource) -> Result<Document, Error> {
         let base = self.url.path().trim_end_matches('/');
         let target = format!("{base}/{}", resource.path());
+        let accepted = "application/vnd.schemaregistry.v1+json, application/json";
+        let mut headers = vec![("accept", accepted.to_owned())];
+        if let Some(authorization) = &self.authorization {
+            // A token file can be empty while it is being replaced, so the request is retried.
+            let header = authorization.header().await;
+            headers.push((
+                "authorization",
+                header.map_err(|why| self.unreachable(why))?,
+            ));
+        }
         let request = http::Request {
             target: &target,
-            headers: &self.headers,
+            headers: &headers,
             ..http::request(&self.url, self.timeout)
         };
         let sent = http::send(&self.url, self.tls.as_ref(), request).await;
@@ -243,6 +243,9 @@ impl Api {
             404 if matches!(code, Ok(40401..=40403)) => {
                 Error::NotFound(one_line(format!("the registry has no {resource}")))
             }
+            401 if matches!(self.authorization, Some(Authorization::Bearer(_))) => self.refused(
+                format!("HTTP {status}; check the token, which may have expired"),
+            ),
             401 => self.refused(format!("HTTP {status}; check the user name and password")),
             403 => Error::Forbidden(one_line(format!(
                 "this user may not read {resource} in the registry (HTTP {status})"
@@ -294,11 +297,12 @@ fn checked_url(settings: &RegistrySettings) -> Result<Url, String> {
         Some(Host::Ipv6(address)) => address.is_loopback(),
         host => host == Some(Host::Domain("localhost")),
     };
-    let exposes_password = settings.login.is_some() && !is_loopback && !settings.allow_cleartext;
+    let exposes_credentials =
+        settings.credentials.is_some() && !is_loopback && !settings.allow_cleartext;
     match url.scheme() {
         "http" if settings.tls.is_some() => Err("certificates need https://".into()),
-        "http" if exposes_password => {
-            Err("http:// would send the password unencrypted; use https://".into())
+        "http" if exposes_credentials => {
+            Err("http:// would send the password or token unencrypted; use https://".into())
         }
         _ => Ok(url),
     }

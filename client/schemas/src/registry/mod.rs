@@ -2,6 +2,7 @@
 
 mod api;
 mod cache;
+mod credentials;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use api::{Api, Document, Link, Resource};
 use cache::Cache;
 
 pub use api::RegistrySettings;
+pub use credentials::Credentials;
 
 /// How long an ID or a subject is known to be missing or unusable. It may be registered later.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(60);

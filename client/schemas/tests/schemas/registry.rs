@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use logd_schemas::{Error, Registry, RegistrySettings};
+use logd_schemas::{Credentials, Error, Registry, RegistrySettings};
 use serde_json::{Value, json};
 
 use crate::stub_registry::StubRegistry;
@@ -11,7 +11,7 @@ use crate::stub_registry::StubRegistry;
 fn settings(url: &str) -> RegistrySettings {
     RegistrySettings {
         url: url.to_owned(),
-        login: None,
+        credentials: None,
         tls: None,
         allow_cleartext: false,
         timeout: Duration::from_secs(120),
@@ -108,7 +108,7 @@ async fn a_refusal_says_what_to_check_and_is_not_cached() {
     let password = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&password, "hunter2\n").unwrap();
     let registry = Registry::new(RegistrySettings {
-        login: Some(("ann".into(), password.path().into())),
+        credentials: Credentials::select(Some(("ann".into(), password.path().into())), None),
         ..settings(&format!("{}/base/", stub.url()))
     });
     let registry = registry.unwrap();
@@ -180,15 +180,20 @@ fn settings_that_expose_a_password_are_refused() {
         ("https://a.example,https://b.example", "one URL"),
     ] {
         let login = Some(("ann".into(), "password".into()));
-        let refused = Registry::new(RegistrySettings {
-            login,
-            ..settings(url)
-        });
-        let message = refused.err().unwrap().to_string();
-        assert!(
-            message.contains(expected) && !message.contains("hunter2"),
-            "{message}"
-        );
+        for credentials in [
+            Credentials::select(login, None),
+            Credentials::select(None, Some("token".into())),
+        ] {
+            let refused = Registry::new(RegistrySettings {
+                credentials,
+                ..settings(url)
+            });
+            let message = refused.err().unwrap().to_string();
+            assert!(
+                message.contains(expected) && !message.contains("hunter2"),
+                "{message}"
+            );
+        }
     }
 }
 
@@ -240,6 +245,42 @@ async fn an_id_is_looked_up_in_the_context_of_its_topic() {
         assert_eq!(
             decoder.decode(b"\0\0\0\0\x01\x02").unwrap().json,
             json.as_bytes()
+        );
+    }
+}
+
+#[tokio::test]
+async fn each_request_has_the_current_token() {
+    let (stub, file) = (
+        StubRegistry::start(),
+        tempfile::NamedTempFile::new().unwrap(),
+    );
+    let connect = || {
+        Registry::new(RegistrySettings {
+            credentials: Credentials::select(None, Some(file.path().into())),
+            ..settings(&stub.url())
+        })
+    };
+    for unusable in ["", "Bearer hunter2", "\"hunter2\"", "hunter2\rhost: a"] {
+        std::fs::write(&file, unusable).unwrap();
+        let message = connect().err().unwrap().to_string();
+        assert!(
+            message.contains("only the token") && !message.contains("hunter2"),
+            "{message}"
+        );
+    }
+    std::fs::write(&file, "first").unwrap();
+    let registry = connect().unwrap();
+    stub.respond("/schemas/ids/1", "401 Unauthorized", "");
+    for token in ["first", "second"] {
+        std::fs::write(&file, format!("\u{feff}{token} \r\n")).unwrap();
+        let error = registry.decoder(1, "t-value").await.err().unwrap();
+        assert!(error.to_string().contains("check the token"), "{error}");
+        let head = stub.requests().pop().unwrap();
+        assert!(
+            head.lines()
+                .any(|line| line == format!("authorization: Bearer {token}")),
+            "{head}"
         );
     }
 }

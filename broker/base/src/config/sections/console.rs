@@ -32,6 +32,10 @@ settings! {
     /// File whose first line is the password of console.schema_registry_user.
     schema_registry_password_file: String = "" => (schema_registry_password_file: Option<PathBuf> = optional);
 
+    /// File whose first line is a bearer token for the schema registry, instead of a user and a
+    /// password. It is read again for each request.
+    schema_registry_token_file: String = "" => (schema_registry_token_file: Option<PathBuf> = optional);
+
     /// PEM file with the schema registry's certificate authorities, or a directory with ca.crt and a
     /// client's tls.crt and tls.key; empty: the system's.
     schema_registry_tls: String = "" => (schema_registry_tls: Option<PathBuf> = optional);
