@@ -19,10 +19,11 @@ from confluent_kafka.admin import AclOperation, NewPartitions
 
 from harness.agents import Tools, b64
 from harness.background import Background
+from harness.broker import Logd
 from harness.closed import CERTIFICATE, Closed, done
 from harness.logctl import Logctl
 from harness.report import DEADLINE, until
-from harness.wire import LIST_OFFSETS, Connection, array, string
+from harness.wire import FETCH, LIST_OFFSETS, Connection, array, string
 
 WIDE, NARROW = "wide", "narrow"
 PARTITIONS, ADDED_PARTITIONS = 300, 30
@@ -36,6 +37,18 @@ FETCH_DENIED = {"java": r"polling: \S+TopicAuthorizationException", "franz-go": 
 # Each broker leads 100 partitions, so work for each partition exceeds these limits tenfold.
 READS_PER_FETCH_MAX = 8
 FURTHER_CLOCK_READINGS_MAX = 10
+
+
+def clock_counter(directory):
+    """The environment of a broker that counts its clock readings in this directory."""
+    library, count = directory / "clock_readings.so", directory / "clock-readings"
+    subprocess.run(["cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("clock_readings.c"), "-ldl"], check=True)
+    count.write_bytes(bytes(8))
+    return {"LD_PRELOAD": str(library), "CLOCK_READINGS_FILE": str(count)}
+
+
+def clock_readings(directory):
+    return struct.unpack("Q", (directory / "clock-readings").read_bytes())[0]
 
 
 class Deployment:
@@ -63,12 +76,9 @@ class Deployment:
         self.cluster.kill()
 
     def restart_with_racks_and_clock_counts(self):
-        library = self.options.scratch / "clock_readings.so"
-        subprocess.run(["cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("clock_readings.c"), "-ldl"], check=True)
         self.cluster.kill()
         for broker, rack in zip(self.brokers, RACKS, strict=True):
-            (count := broker.home / "clock-readings").write_bytes(bytes(8))
-            broker.settings |= {"LOGD_NODE__RACK": rack, "LD_PRELOAD": str(library), "CLOCK_READINGS_FILE": str(count)}
+            broker.settings |= {"LOGD_NODE__RACK": rack} | clock_counter(broker.home)
         self.cluster.start()
         self.logctl("cluster", "health", "--wait", "healthy")
 
@@ -183,9 +193,6 @@ def test_clock_readings_do_not_grow_with_partitions(deployment, prepare):
     for topic in WIDE, NARROW:
         closed.allow(principal, AclOperation.DESCRIBE, topic=topic)
 
-    def readings():
-        return struct.unpack("Q", (broker.home / "clock-readings").read_bytes())[0]
-
     def fewest_readings(connection, topic, led_min):
         """Timers only add readings, so the minimum over many requests is the request's own count."""
         def led():
@@ -197,9 +204,10 @@ def test_clock_readings_do_not_grow_with_partitions(deployment, prepare):
         counts = []
 
         def sample():
-            request, before = prepare(connection, topic, until(DEADLINE, f"the broker leads {led_min} partitions of {topic}", led)), readings()
+            request = prepare(connection, topic, until(DEADLINE, f"the broker leads {led_min} partitions of {topic}", led))
+            before = clock_readings(broker.home)
             if set(request()) == {0}:
-                counts.append(readings() - before)
+                counts.append(clock_readings(broker.home) - before)
             return len(counts) == 100
 
         until(DEADLINE, f"100 requests for {topic} succeed", sample, pause=0.002)
@@ -209,6 +217,29 @@ def test_clock_readings_do_not_grow_with_partitions(deployment, prepare):
         narrow, wide = fewest_readings(connection, NARROW, 1), fewest_readings(connection, WIDE, PARTITIONS // 4)
     assert narrow > 0, "the preloaded library counts nothing"
     assert wide <= narrow + FURTHER_CLOCK_READINGS_MAX
+
+
+def test_a_single_broker_reads_no_clock_for_each_fetched_partition(options, tmp_path, cleanup):
+    """With replicas, each read checks the leader's lease, which needs the clock."""
+    broker = Logd(options.logd, tmp_path, settings=clock_counter(tmp_path))
+    cleanup.callback(broker.kill)
+    Logctl(options.logctl, "-b", broker.start().bootstrap, "--timeout", f"{DEADLINE}s", timeout=2 * DEADLINE).output("topic", "create", WIDE, "-p", PARTITIONS)
+
+    def readings(connection, count):
+        """Sends version 11 without a session or a rack, as librdkafka does."""
+        partitions = array([struct.pack(">iiqqi", partition, -1, 0, -1, 1 << 20) for partition in range(count)])
+        body = struct.pack(">iiiibii", -1, 0, 0, 1 << 20, 0, 0, -1) + array([string(WIDE) + partitions]) + array([]) + string("")
+        before = clock_readings(tmp_path)
+        response = connection.call_raw(FETCH, 11, body)
+        after = clock_readings(tmp_path)
+        response.unpack("ihi")
+        [(_, codes)] = response.array(lambda: (response.string(), response.array(lambda: response.unpack("ihqqqiii")[1])))
+        return after - before if set(codes) == {0} else None
+
+    with Connection(broker.port, DEADLINE) as connection:
+        until(DEADLINE, "every partition serves reads", lambda: readings(connection, PARTITIONS))
+        narrow, wide = (min(readings(connection, count) for _ in range(100)) for count in (1, PARTITIONS))
+    assert 0 < narrow and wide <= narrow + FURTHER_CLOCK_READINGS_MAX
 
 
 @pytest.mark.parametrize("name", WITH_SESSIONS)

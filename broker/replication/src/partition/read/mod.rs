@@ -271,6 +271,23 @@ impl LogReader {
     /// # Errors
     /// Leadership and fencing, an offset outside the log, or a damaged or unreadable file.
     pub async fn read(&self, request: ReadRequest) -> Result<ReadOutcome, ReadError> {
+        // A request can name thousands of partitions, and `check_role` takes locks and reads the clock.
+        let by = match self.confirmed_epoch(request.current_leader_epoch) {
+            Some(_) => ServedBy::Leader,
+            None => self.check_role(&request).await?,
+        };
+        let refers_to_leader = by == ServedBy::Follower && request.from == ReadFrom::FormerLeader;
+        if refers_to_leader && self.is_remote(request.offset) {
+            return Err(self.not_leader());
+        }
+        match self.read_below_high_watermark(request, by).await {
+            Err(_) if refers_to_leader => Err(self.not_leader()),
+            outcome => outcome,
+        }
+    }
+
+    /// The role in which this replica may serve the request.
+    async fn check_role(&self, request: &ReadRequest) -> Result<ServedBy, ReadError> {
         if request.from == ReadFrom::FormerLeader && !self.replica.raft.is_serving() {
             self.lease
                 .wait_for_epoch(request.current_leader_epoch)
@@ -285,14 +302,7 @@ impl LogReader {
             ServedBy::Follower => self.check_follower(request.current_leader_epoch)?,
             ServedBy::Leader => self.check_epoch(request.current_leader_epoch).await?,
         }
-        let refers_to_leader = by == ServedBy::Follower && request.from == ReadFrom::FormerLeader;
-        if refers_to_leader && self.is_remote(request.offset) {
-            return Err(self.not_leader());
-        }
-        match self.read_below_high_watermark(request, by).await {
-            Err(_) if refers_to_leader => Err(self.not_leader()),
-            outcome => outcome,
-        }
+        Ok(by)
     }
 
     fn not_leader(&self) -> ReadError {
