@@ -48,12 +48,9 @@ MERGE = (
     compiles("released-api", 120, after=("test-build",)),
     Stage("upgrade", 120),
     Stage("clients", 170),
-    Stage("guides", 150),
-    Stage("wide-consumers", 100),
     Stage("migration", 100),
     Stage("cluster", 100),
     Stage("tree-histories", 100),
-    Stage("compare", 100, after=("tools", "build", "test-build")),
     Stage("consumer-groups", 100, after=("tools", "build", "test-build")),
     Stage("transactions", 100),
     Stage("share-groups", 100),
@@ -79,15 +76,16 @@ MERGE = (
 ONLY_IN_ALL = (
     *map(Stage, ["certificates", "real-data", "kafka-tools", "haproxy", "podman", "manual", "mirror", "suites", "curator", "soak"]),
     *map(Stage, ["zookeeper-programs", "zookeeper-differential", "flink", "s3-power-cuts", "partition-heals", "balance", "power-cuts"]),
-    *map(Stage, ["differential", "applications", "testcontainers", "schemas", "kafka-tests"]),
+    *map(Stage, ["differential", "applications", "testcontainers", "schemas", "kafka-tests", "wide-consumers"]),
+    Stage("compare", after=("tools", "build", "test-build")),
     Stage("drill", load=Load.EXCLUSIVE),
     compiles("doc", None),
     Stage("simulation", after=(), target="simulation"),
     Stage("mutants", after=(), target="debug"),
     Stage("tree-mutant", after=("tools",), target="debug"),
 )
-# `tests` includes these two.
-PARTS = (Stage("unit", after=(), target="debug"), Stage("tidy", after=(), target="debug"))
+# `tests` includes the first two, and `manual` the third.
+PARTS = (Stage("unit", after=(), target="debug"), Stage("tidy", after=(), target="debug"), Stage("guides"))
 QUICK = ("format", "python", "features", "clippy", "unit", "tidy")
 BY_NAME = {stage.name: stage for stage in (*MERGE, *ONLY_IN_ALL, *PARTS)}
 
