@@ -15,9 +15,9 @@ pub(super) fn rewrite(schema: &mut Value) {
             ("patternProperties", Value::Object(schemas)) => {
                 for (pattern, mut schema) in std::mem::take(schemas) {
                     let mut pattern = translate(&pattern);
-                    // Two spellings can have the same translation.
+                    // Many spellings can have the same translation. This suffix matches only the empty string.
                     while schemas.contains_key(&pattern) {
-                        pattern += "(?:)";
+                        pattern = format!("{pattern}(?:{}){{0}}", schemas.len());
                     }
                     rewrite(&mut schema);
                     schemas.insert(pattern, schema);

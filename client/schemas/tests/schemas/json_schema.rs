@@ -91,3 +91,24 @@ fn patterns_have_the_syntax_of_javascript() {
         }
     }
 }
+
+#[test]
+fn patterns_with_the_same_translation_all_apply_and_stay_short() {
+    let spelling =
+        |n: u32| String::from_iter((0..10).map(|bit| ["<", r"\<"][(n >> bit & 1) as usize]));
+    let patterns = (0..1_024).map(|n| (spelling(n), json!({"not": {"const": n}})));
+    let mut root = json!({"patternProperties": serde_json::Map::from_iter(patterns)});
+    let codec = Codec::new(&schema(Format::JsonSchema, &root.to_string(), &[]), None);
+    for (value, fits) in [(0, false), (500, false), (1_023, false), (1_024, true)] {
+        assert_eq!(
+            codec
+                .encode(&json!({spelling(0): value}).to_string())
+                .is_ok(),
+            fits
+        );
+    }
+    // The error quotes the translated pattern.
+    root["patternProperties"][spelling(1_023)]["type"] = 7.into();
+    let reason = rejection(&schema(Format::JsonSchema, &root.to_string(), &[]));
+    assert!(reason.matches("(?:").count() <= 4, "{reason}");
+}
