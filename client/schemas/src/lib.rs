@@ -17,5 +17,5 @@ mod schema;
 pub use codec::{Decoded, Decoder, Encoder};
 pub use error::Error;
 pub use prefix::{may_be_long, schema_id};
-pub use registry::{Credentials, Registry, RegistrySettings};
+pub use registry::*;
 pub use schema::{Format, Reference, Schema};
