@@ -152,6 +152,20 @@ impl Login {
         self
     }
 
+    /// For an HTTP port of the same cluster: the user name with the password, or no name with a bearer token.
+    #[doc(hidden)]
+    pub async fn http_credentials(
+        &self,
+        timeout: Duration,
+    ) -> Result<(Option<&str>, Vec<u8>), LoginError> {
+        match &self.method {
+            Method::Scram | Method::Plain => Ok((Some(&*self.user), self.password.to_vec())),
+            Method::OAuthBearer(provider) => {
+                Ok((None, next_token(&*provider.0, timeout).await?.into_bytes()))
+            }
+        }
+    }
+
     pub(crate) fn is_token(&self) -> bool {
         matches!(self.method, Method::OAuthBearer(_))
     }
@@ -183,19 +197,7 @@ impl Login {
             }
             Method::Plain => [b"\0", self.user.as_bytes(), b"\0", &self.password].concat(),
             Method::OAuthBearer(provider) => {
-                let token = tokio::time::timeout(timeout, (provider.0)()).await;
-                let token =
-                    token.unwrap_or_else(|_| Err(format!("no response within {timeout:?}").into()));
-                let token = token.map_err(|error| match error.downcast::<LoginError>() {
-                    Ok(error) => *error,
-                    Err(error) => LoginError::TokenUnavailable(error.to_string()),
-                })?;
-                let token = token.trim();
-                if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-                    return Err(LoginError::Here(
-                        "the token is empty, or contains spaces or other characters that no token has",
-                    ));
-                }
+                let token = next_token(&*provider.0, timeout).await?;
                 format!("n,,\x01auth=Bearer {token}\x01\x01").into_bytes()
             }
         };
@@ -213,6 +215,22 @@ impl Login {
         let best = known.find(|known| offered.iter().any(|name| name == known.name()));
         best.filter(|_| matches!(self.method, Method::Scram) && self.chosen.is_none())
     }
+}
+
+async fn next_token(provider: &TokenProvider, timeout: Duration) -> Result<String, LoginError> {
+    let token = tokio::time::timeout(timeout, provider()).await;
+    let token = token.unwrap_or_else(|_| Err(format!("no response within {timeout:?}").into()));
+    let token = token.map_err(|error| match error.downcast::<LoginError>() {
+        Ok(error) => *error,
+        Err(error) => LoginError::TokenUnavailable(error.to_string()),
+    })?;
+    let token = token.trim();
+    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(LoginError::Here(
+            "the token is empty, or contains spaces or other characters that no token has",
+        ));
+    }
+    Ok(token.to_owned())
 }
 
 /// A login on one connection.
