@@ -1,5 +1,6 @@
 //! Converts Avro, Protobuf and JSON Schema records to JSON and back, with schemas from a registry or a file.
-//! Shared by `logctl` and the web console. Not a stable interface.
+//! Also decides whether schemas are equal or compatible. Shared by `logctl`, the web console and the schema registry.
+//! Not a stable interface.
 //!
 //! Records and schemas are untrusted: whatever they declare, a conversion stays within [`limits`].
 
@@ -16,6 +17,8 @@ mod schema;
 
 pub use codec::{Decoded, Decoder, Encoder};
 pub use error::Error;
+#[cfg(feature = "formats")]
+pub use formats::ParsedSchema;
 pub use prefix::{may_be_long, schema_id};
 pub use registry::*;
 pub use schema::{Format, Reference, Schema};

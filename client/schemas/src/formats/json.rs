@@ -20,7 +20,11 @@ pub(super) enum Json {
 }
 
 pub(super) fn too_deep() -> String {
-    format!("it is nested more than {DEPTH_MAX} levels deep")
+    deeper_than(DEPTH_MAX)
+}
+
+fn deeper_than(levels: usize) -> String {
+    format!("it is nested more than {levels} levels deep")
 }
 
 pub(super) fn too_large() -> String {
@@ -39,14 +43,14 @@ pub(super) fn write_scalar<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) 
 
 /// Appends JSON without its white space.
 pub(super) fn compact(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-    for token in tokens(checked(bytes)?) {
+    for token in tokens(checked(bytes, DEPTH_MAX)?) {
         out.extend_from_slice(token.as_bytes());
     }
     Ok(())
 }
 
 /// Checks the syntax, the size and the depth.
-fn checked(bytes: &[u8]) -> Result<&str, String> {
+fn checked(bytes: &[u8], depth_max: usize) -> Result<&str, String> {
     if bytes.len() > JSON_BYTES_MAX {
         return Err(too_large());
     }
@@ -55,7 +59,7 @@ fn checked(bytes: &[u8]) -> Result<&str, String> {
     let mut depth = 0;
     for token in tokens(text) {
         match token {
-            "{" | "[" if depth == DEPTH_MAX => return Err(too_deep()),
+            "{" | "[" if depth == depth_max => return Err(deeper_than(depth_max)),
             "{" | "[" => depth += 1,
             "}" | "]" => depth -= 1,
             _ => {}
@@ -95,13 +99,26 @@ fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
 
 impl Json {
     pub fn parse(bytes: &[u8], values_max: usize) -> Result<Json, String> {
-        let tokens = tokens(checked(bytes)?).filter(|token| !matches!(*token, "," | ":"));
+        Json::parse_within(bytes, DEPTH_MAX, values_max, &mut 0)
+    }
+
+    /// `values` counts the values of all documents that share the limit.
+    pub fn parse_within(
+        bytes: &[u8],
+        depth_max: usize,
+        values_max: usize,
+        values: &mut usize,
+    ) -> Result<Json, String> {
+        let tokens =
+            tokens(checked(bytes, depth_max)?).filter(|token| !matches!(*token, "," | ":"));
         let mut parser = Parser {
             tokens: tokens.peekable(),
-            values: 0,
+            values: *values,
             values_max,
         };
-        parser.value()
+        let json = parser.value();
+        *values = parser.values;
+        json
     }
 
     pub fn get(&self, key: &str) -> Option<&Json> {
@@ -110,6 +127,13 @@ impl Json {
         };
         let found = entries.iter().find(|(name, _)| name == key);
         found.map(|(_, value)| value)
+    }
+
+    pub fn as_str(&self) -> Option<&str> {
+        match self {
+            Json::String(text) => Some(text),
+            _ => None,
+        }
     }
 
     /// The text of a string or a number.

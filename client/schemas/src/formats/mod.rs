@@ -4,8 +4,13 @@ mod avro;
 mod decimal;
 mod json;
 mod json_schema;
-mod patterns;
+mod parsed;
+mod proof;
 mod protobuf;
+mod schema_json;
+mod sorting;
+
+pub use parsed::ParsedSchema;
 
 use crate::conversion::Conversion;
 use crate::schema::{Format, Schema};

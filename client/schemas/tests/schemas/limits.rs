@@ -158,9 +158,9 @@ fn protobuf_values_are_counted_before_they_are_built() {
     }
     let wide = protobuf(&format!(
         "message M {{ repeated M m = 1; int32 {} = 2; }}",
-        "n".repeat(100_000)
+        "n".repeat(1_000)
     ));
-    assert_fails(decode(&wide, &field(1, b"").repeat(200)), TOO_LARGE);
+    assert_fails(decode(&wide, &field(1, b"").repeat(20_000)), TOO_LARGE);
 }
 
 #[test]

@@ -4,12 +4,16 @@
 //! base64. Decimals, dates and times are strings.
 
 mod comments;
+mod compatibility;
 mod decode;
 mod encode;
+mod identity;
 mod prepare;
 mod schema;
 mod time;
 
+pub(super) use compatibility::incompatibilities;
 pub(super) use decode::decode;
 pub(super) use encode::encode;
+pub(super) use identity::parse_with_texts;
 pub(super) use schema::AvroSchema;

@@ -8,10 +8,10 @@ use std::collections::{HashMap, HashSet};
 use serde_json::{Map, Value};
 
 use super::comments::without_comments;
-use crate::limits::DEPTH_MAX;
+use crate::limits::{DEPTH_MAX, QUALIFIED_NAME_BYTES_MAX};
 use crate::schema::Reference;
 
-const PRIMITIVES: [&str; 8] = [
+pub(super) const PRIMITIVES: [&str; 8] = [
     "null", "boolean", "int", "long", "float", "double", "bytes", "string",
 ];
 
@@ -23,8 +23,12 @@ const CONTAINED_RECORDS_MAX: u64 = 500_000;
 
 #[derive(Default)]
 pub(super) struct Preparation {
-    /// By the record's full name and the field's name.
+    /// By the record's full name and the field's name. That of an enum has an empty field name.
     pub defaults: HashMap<(String, String), Value>,
+    /// Of named types and fields, with the same keys.
+    aliases: HashMap<(String, String), Value>,
+    /// A long namespace is copied for each name in it.
+    name_bytes: usize,
     /// Each named type, with the named types of its fields.
     contents: HashMap<String, Vec<String>>,
     /// The named types of the references. Java parses them first, but the library last.
@@ -48,11 +52,47 @@ impl Preparation {
         let parsed = serde_json::from_slice(&without_comments(text));
         let mut schema = parsed.map_err(|error| format!("it is not JSON: {error}"))?;
         self.visit(&mut schema, "");
-        Ok(schema.to_string())
+        match self.name_bytes > QUALIFIED_NAME_BYTES_MAX {
+            true => Err("its full names are too long".to_owned()),
+            false => Ok(schema.to_string()),
+        }
+    }
+
+    /// As the schema spells them. `field` is empty for those of the type.
+    pub fn aliases(&self, name: &str, field: &str) -> Vec<String> {
+        let mut names = Vec::new();
+        if let Some(Value::Array(aliases)) = self.aliases.get(&(name.to_owned(), field.to_owned()))
+        {
+            for alias in aliases.iter().filter_map(Value::as_str) {
+                names.push(alias.to_owned());
+            }
+        }
+        names
+    }
+
+    /// Returns whether the names are still within their limit.
+    fn count_name(&mut self, name: &str) -> bool {
+        self.name_bytes = self.name_bytes.saturating_add(name.len());
+        self.name_bytes <= QUALIFIED_NAME_BYTES_MAX
+    }
+
+    /// Keeps the attributes of a type or a field that the parser drops.
+    fn keep(&mut self, name: &str, field: &str, [default, aliases]: [Option<Value>; 2]) {
+        if !self.count_name(name) {
+            return;
+        }
+        for (kept, value) in [(&mut self.defaults, default), (&mut self.aliases, aliases)] {
+            if let Some(value) = value {
+                kept.insert((name.to_owned(), field.to_owned()), value);
+            }
+        }
     }
 
     /// Returns the type's full name, if it has one. What is malformed is left to the parser.
     fn visit(&mut self, schema: &mut Value, namespace: &str) -> Option<String> {
+        if !self.count_name(namespace) {
+            return None;
+        }
         let object = match schema {
             Value::String(name) if PRIMITIVES.contains(&name.as_str()) => return None,
             Value::String(name) => {
@@ -72,6 +112,7 @@ impl Preparation {
         if text(object, "type") == Some("error") && object.contains_key("fields") {
             object.insert("type".to_owned(), "record".into());
         }
+        let dropped = [object.remove("default"), object.remove("aliases")];
         remove_unused_attributes(object);
         let inner = match text(object, "type").unwrap_or_default() {
             "record" | "enum" | "fixed" => {
@@ -80,7 +121,10 @@ impl Preparation {
                 match self.contents.contains_key(&name) {
                     // Several references can include the same definition.
                     true => *schema = absolute(&name),
-                    false => self.define(&name, object),
+                    false => {
+                        self.keep(&name, "", dropped);
+                        self.define(&name, object);
+                    }
                 }
                 return Some(name);
             }
@@ -115,10 +159,8 @@ impl Preparation {
         let fields = fields.and_then(Value::as_array_mut).into_iter().flatten();
         let mut contents = Vec::new();
         for field in fields.filter_map(Value::as_object_mut) {
-            if let Some(default) = field.remove("default") {
-                let field = text(field, "name").unwrap_or_default().to_owned();
-                self.defaults.insert((name.to_owned(), field), default);
-            }
+            let dropped = [field.remove("default"), field.remove("aliases")];
+            self.keep(name, text(field, "name").unwrap_or_default(), dropped);
             if let Some(schema) = field.get_mut("type") {
                 contents.extend(self.visit(schema, namespace));
             }
@@ -208,9 +250,14 @@ fn text<'a>(object: &'a Map<String, Value>, key: &str) -> Option<&'a str> {
     object.get(key)?.as_str()
 }
 
-fn full_name(name: &str, namespace: &str) -> String {
-    match name.rsplit_once('.').unwrap_or((namespace, name)) {
+pub(super) fn full_name(name: &str, namespace: &str) -> String {
+    match split_name(name, namespace) {
         ("", name) => name.to_owned(),
         (namespace, name) => format!("{namespace}.{name}"),
     }
+}
+
+/// The namespace and the simple name. A name without a dot is in `namespace`.
+pub(super) fn split_name<'a>(name: &'a str, namespace: &'a str) -> (&'a str, &'a str) {
+    name.rsplit_once('.').unwrap_or((namespace, name))
 }

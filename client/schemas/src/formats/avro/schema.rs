@@ -26,6 +26,9 @@ pub(super) struct Type {
     pub name: String,
     /// Names a branch of a union in the library's decoder.
     pub label: String,
+    pub aliases: Vec<String>,
+    /// Whether an enum has a symbol that stands for those that it lacks.
+    pub has_default: bool,
 }
 
 pub(super) enum Kind {
@@ -66,6 +69,7 @@ pub(super) struct Field {
     pub key: Vec<u8>,
     pub type_index: usize,
     pub default: Option<Json>,
+    pub aliases: Vec<String>,
 }
 
 impl AvroSchema {
@@ -176,7 +180,14 @@ fn convert(nodes: &[SchemaNode], index: usize, preparation: &Preparation) -> Typ
         Some(name) => (name.to_owned(), format!("{label}{index}")),
         None => (label.to_lowercase(), label.to_owned()),
     };
-    Type { kind, name, label }
+    let default = preparation.defaults.get(&(name.clone(), String::new()));
+    Type {
+        aliases: preparation.aliases(&name, ""),
+        has_default: default.is_some_and(|symbol| symbol.is_string()),
+        kind,
+        name,
+        label,
+    }
 }
 
 fn convert_record(
@@ -198,6 +209,7 @@ fn convert_record(
             key,
             type_index: field.type_.idx(),
             default,
+            aliases: preparation.aliases(name, &field.name),
         }
     });
     let fields: Vec<Field> = fields.collect();

@@ -1,6 +1,6 @@
 //! Compiles a `.proto` file with its imports.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 
 use prost_reflect::prost_types::FileDescriptorProto;
@@ -8,10 +8,9 @@ use prost_reflect::{FileDescriptor, Kind, MessageDescriptor};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use protox::{Compiler, Error};
 
-use super::super::json;
 use super::indexes::ImpliedEntries;
-use super::{builtin, field_names, options};
-use crate::limits::{DEPTH_MAX, REFERENCES_MAX};
+use super::{builtin, field_names, options, schema_limits};
+use crate::limits::REFERENCES_MAX;
 use crate::schema::{Schema, read_text};
 
 pub(super) fn compile(schema: &Schema) -> Result<FileDescriptor, String> {
@@ -22,6 +21,7 @@ pub(super) fn compile(schema: &Schema) -> Result<FileDescriptor, String> {
         root: root.to_string(),
         schema: schema.clone(),
         files_read: Cell::new(0),
+        parsed: RefCell::default(),
     });
     // Only `Debug` has the line and column.
     compiler
@@ -37,8 +37,7 @@ pub(super) fn compile(schema: &Schema) -> Result<FileDescriptor, String> {
 }
 
 pub(super) fn implied_entries(schema: &Schema) -> Result<ImpliedEntries, String> {
-    let file = parse("(schema)", &schema.text).map_err(|error| format!("{error:?}"))?;
-    Ok(ImpliedEntries::of(file.file_descriptor_proto()))
+    Ok(ImpliedEntries::of(&parse_as_written(&schema.text)?))
 }
 
 /// A schema can declare map entries itself, and the library panics on a malformed one.
@@ -53,14 +52,65 @@ fn is_valid_map_entry(entry: &MessageDescriptor) -> bool {
     is_key && !key.is_list() && !value.is_list() && !value.is_map()
 }
 
+struct Parsed {
+    name: String,
+    public_imports: Vec<String>,
+    /// Until the compiler takes it.
+    file: Option<FileDescriptorProto>,
+}
+
 struct Imports {
     root: String,
     schema: Schema,
     files_read: Cell<usize>,
+    parsed: RefCell<Vec<Parsed>>,
 }
 
 impl FileResolver for Imports {
+    /// Turns public imports into direct ones. The library misses a chain of them, and takes exponential time for others.
     fn open_file(&self, name: &str) -> Result<File, Error> {
+        let index = self.parse_once(name)?;
+        let file = self.parsed.borrow_mut()[index].file.take();
+        let mut file = file.ok_or_else(|| Error::file_not_found(name))?;
+        let mut next = 0;
+        while let Some(import) = file.dependency.get(next) {
+            let index = match self.parse_once(import) {
+                // The compiler reports it with its line.
+                Err(error) if error.is_file_not_found() => break,
+                other => other?,
+            };
+            for public in &self.parsed.borrow()[index].public_imports {
+                if !file.dependency.contains(public) {
+                    file.dependency.push(public.clone());
+                }
+            }
+            schema_limits::check_imports(&file).map_err(Error::new)?;
+            next += 1;
+        }
+        Ok(file.into())
+    }
+}
+
+impl Imports {
+    fn parse_once(&self, name: &str) -> Result<usize, Error> {
+        let mut parsed = self.parsed.borrow_mut();
+        if let Some(index) = parsed.iter().position(|file| file.name == name) {
+            return Ok(index);
+        }
+        let mut file = FileDescriptorProto::from(self.load(name)?);
+        let mut public_imports = Vec::new();
+        for index in std::mem::take(&mut file.public_dependency) {
+            public_imports.push(file.dependency[index as usize].clone());
+        }
+        parsed.push(Parsed {
+            name: name.to_owned(),
+            public_imports,
+            file: Some(file),
+        });
+        Ok(parsed.len() - 1)
+    }
+
+    fn load(&self, name: &str) -> Result<File, Error> {
         if name == self.root {
             return parse(name, &self.schema.text);
         }
@@ -83,9 +133,7 @@ impl FileResolver for Imports {
         let source = builtin::source(name).ok_or_else(|| Error::file_not_found(name))?;
         File::from_source(name, &source)
     }
-}
 
-impl Imports {
     /// Imports are relative to the root of a source tree, which is the file's directory or one above it.
     fn find_file(&self, name: &str) -> Option<PathBuf> {
         let file = std::path::absolute(self.schema.file.as_ref()?).ok()?;
@@ -94,44 +142,20 @@ impl Imports {
     }
 }
 
+/// Leaves names unresolved and options uninterpreted.
+pub(super) fn parse_as_written(source: &str) -> Result<FileDescriptorProto, String> {
+    schema_limits::count_tokens(source)?;
+    let file = File::from_source("(schema)", source);
+    Ok(file.map_err(|error| format!("{error:?}"))?.into())
+}
+
 fn parse(name: &str, source: &str) -> Result<File, Error> {
-    if nesting(source) > DEPTH_MAX {
-        return Err(Error::new(json::too_deep()));
-    }
+    schema_limits::count_tokens(source).map_err(Error::new)?;
     let mut file = FileDescriptorProto::from(File::from_source(name, source)?);
+    schema_limits::enforce(&mut file).map_err(Error::new)?;
     options::remove_unneeded(&mut file);
     file.message_type
         .iter_mut()
         .for_each(field_names::rename_similar);
     Ok(file.into())
-}
-
-/// The deepest level of brackets outside of comments and strings. The library limits the nesting of messages, but not
-/// that of an option's value.
-fn nesting(source: &str) -> usize {
-    let (mut depth, mut deepest) = (0_usize, 0);
-    let mut bytes = source.bytes().peekable();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'{' | b'<' | b'[' => depth += 1,
-            b'}' | b'>' | b']' => depth = depth.saturating_sub(1),
-            b'/' if bytes.next_if_eq(&b'*').is_some() => {
-                while let Some(byte) = bytes.next()
-                    && (byte != b'*' || bytes.next_if_eq(&b'/').is_none())
-                {}
-            }
-            b'/' if bytes.peek() != Some(&b'/') => {}
-            b'/' | b'#' => while bytes.next_if(|byte| *byte != b'\n').is_some() {},
-            b'"' | b'\'' => {
-                while let Some(inside) = bytes.next().filter(|inside| *inside != byte) {
-                    if inside == b'\\' {
-                        bytes.next();
-                    }
-                }
-            }
-            _ => {}
-        }
-        deepest = deepest.max(depth);
-    }
-    deepest
 }

@@ -35,7 +35,7 @@ pub(super) fn rename_similar(message: &mut DescriptorProto) {
     }
 }
 
-fn camel_case(name: &str) -> String {
+pub(super) fn camel_case(name: &str) -> String {
     let mut words = name.split('_');
     let mut joined = words.next().unwrap_or_default().to_owned();
     for mut letters in words.map(str::chars) {

@@ -1,12 +1,21 @@
 //! Protobuf messages in their standard JSON mapping, with declared field names and with default values.
 
 mod builtin;
+mod compatibility;
 mod compile;
+mod custom_options;
+mod descriptor;
 mod field_names;
+mod identity;
 mod indexes;
 mod limits;
 mod mapping;
 mod options;
+mod print;
+mod schema_limits;
+
+pub(super) use compatibility::incompatibilities;
+pub(super) use identity::ProtobufSchema;
 
 use prost::Message;
 use prost_reflect::{

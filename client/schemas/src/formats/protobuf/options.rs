@@ -7,9 +7,6 @@ use prost_reflect::prost_types::{
     UninterpretedOption,
 };
 
-/// Of messages and enums.
-const NEEDED: [&str; 3] = ["allow_alias", "map_entry", "message_set_wire_format"];
-
 pub(super) fn remove_unneeded(file: &mut FileDescriptorProto) {
     file.options = None;
     file.service.clear();
@@ -20,7 +17,8 @@ pub(super) fn remove_unneeded(file: &mut FileDescriptorProto) {
 
 fn reduce_message(message: &mut DescriptorProto) {
     if let Some(options) = &mut message.options {
-        options.uninterpreted_option.retain(is_needed);
+        let parsed = std::mem::take(&mut options.uninterpreted_option);
+        options.map_entry = options.map_entry.or(flag(&parsed, "map_entry"));
     }
     for oneof in &mut message.oneof_decl {
         oneof.options = None;
@@ -36,7 +34,8 @@ fn reduce_message(message: &mut DescriptorProto) {
 
 fn reduce_enum(enumeration: &mut EnumDescriptorProto) {
     if let Some(options) = &mut enumeration.options {
-        options.uninterpreted_option.retain(is_needed);
+        let parsed = std::mem::take(&mut options.uninterpreted_option);
+        options.allow_alias = flag(&parsed, "allow_alias");
     }
     for value in &mut enumeration.value {
         value.options = None;
@@ -47,15 +46,15 @@ fn reduce_field(field: &mut FieldDescriptorProto) {
     if let Some(options) = &mut field.options {
         // The library decides whether a field is packed before it interprets options.
         let parsed = std::mem::take(&mut options.uninterpreted_option);
-        let packed = parsed
-            .iter()
-            .find(|option| standard_name(option) == Some("packed"));
-        options.packed = packed.and_then(|option| option.identifier_value().parse().ok());
+        options.packed = flag(&parsed, "packed");
     }
 }
 
-fn is_needed(option: &UninterpretedOption) -> bool {
-    standard_name(option).is_some_and(|name| NEEDED.contains(&name))
+fn flag(options: &[UninterpretedOption], name: &str) -> Option<bool> {
+    let option = options
+        .iter()
+        .find(|option| standard_name(option) == Some(name));
+    option?.identifier_value().parse().ok()
 }
 
 fn standard_name(option: &UninterpretedOption) -> Option<&str> {

@@ -34,7 +34,7 @@ pub(super) fn rewrite(schema: &mut Value) {
 }
 
 /// Escapes what is a literal character in JavaScript, but an error or an operator in Rust.
-fn translate(pattern: &str) -> String {
+pub(super) fn translate(pattern: &str) -> String {
     let tokens = tokens(pattern);
     let has_nested_classes = has_nested_classes(&tokens);
     let (mut translated, mut depth) = (String::new(), 0_usize);

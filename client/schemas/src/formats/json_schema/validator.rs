@@ -8,19 +8,17 @@ use boon::{Compiler, Draft, SchemaIndex, Schemas, UrlLoader};
 use serde_json::Value;
 use url::Url;
 
-use super::json::Json;
+use super::super::json::Json;
+use super::locations::{REGISTRY_BASE, find_reference};
 use super::patterns;
 use crate::conversion::too_slow;
 use crate::limits::{ENCODED_VALUES_MAX, VALIDATION_TIME_MAX};
 use crate::schema::{Reference, Schema, read_text};
 
-/// The base of relative references in a schema that has neither a file nor an `$id`.
-const REGISTRY_BASE: &str = "registry:///";
-
 /// The library takes about 12 KB for each subschema on the way to a value. Unused stack is only address space.
 const STACK_BYTES: usize = 256 << 20;
 
-pub(super) struct Validator {
+pub(in crate::formats) struct Validator {
     schemas: Arc<Schemas>,
     root: SchemaIndex,
 }
@@ -110,14 +108,8 @@ struct Loader {
 
 impl UrlLoader for Loader {
     fn load(&self, url: &str) -> Result<Value, Box<dyn Error>> {
-        // A relative name has been resolved against the URL of the schema that uses it.
-        let is_named = |reference: &&Reference| {
-            let name = reference.name.trim_start_matches(['.', '/']);
-            url == reference.name || url.strip_suffix(name).is_some_and(|s| s.ends_with('/'))
-        };
-        let named = self.references.iter().filter(is_named);
-        if let Some(reference) = named.max_by_key(|reference| reference.name.len()) {
-            return Ok(parse(&reference.text)?);
+        if let Some(index) = find_reference(&self.references, url) {
+            return Ok(parse(&self.references[index].text)?);
         }
         let parsed = Url::parse(url)?;
         match parsed.to_file_path() {

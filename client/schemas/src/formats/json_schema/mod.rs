@@ -1,0 +1,13 @@
+//! JSON Schema: validating values, and comparing schemas.
+
+mod bounds;
+mod compatibility;
+mod locations;
+mod matcher;
+mod patterns;
+mod subschemas;
+mod validator;
+
+pub(super) use compatibility::incompatibilities;
+pub(super) use subschemas::Subschemas;
+pub(super) use validator::Validator;

@@ -1,0 +1,105 @@
+//! What a registry needs to know about a schema. `docs/schema-compatibility.md` states the rules.
+
+use super::avro::{self, AvroSchema};
+use super::json_schema::{self, Subschemas};
+use super::protobuf::{self, ProtobufSchema};
+use crate::error::Error;
+use crate::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
+use crate::schema::{Format, Schema};
+
+/// A valid schema. Parsing and comparing take bounded time, memory and stack, and do no I/O.
+pub struct ParsedSchema {
+    format: Format,
+    model: Model,
+    text: String,
+    normalized: String,
+}
+
+enum Model {
+    Avro(AvroSchema),
+    Protobuf(ProtobufSchema),
+    JsonSchema(Subschemas),
+}
+
+impl ParsedSchema {
+    /// `schema.references` has all direct and indirect references, in any order. The text of a Protobuf schema may be a
+    /// `FileDescriptorProto` in base64. Fails with [`Error::Invalid`].
+    pub fn parse(schema: &Schema) -> Result<ParsedSchema, Error> {
+        let title = schema.format.title();
+        parse(schema)
+            .map_err(|why| Error::invalid(format!("the schema is not valid {title}: {why}")))
+    }
+
+    /// The text to store without normalization: compact JSON, or the source of a `.proto` file.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The same valid schema for all equivalent spellings. Registries store its hash, so the form must not change.
+    pub fn normalized(&self) -> &str {
+        &self.normalized
+    }
+
+    /// The `FileDescriptorProto` of a Protobuf schema, in base64.
+    pub fn serialized(&self) -> Option<String> {
+        match &self.model {
+            Model::Protobuf(schema) => Some(schema.serialized()),
+            _ => None,
+        }
+    }
+
+    /// Why this schema cannot read all data that was written with `writer`. Empty if it can.
+    pub fn incompatibilities(&self, writer: &ParsedSchema) -> Vec<String> {
+        match (&self.model, &writer.model) {
+            (Model::Avro(reader), Model::Avro(writer)) => avro::incompatibilities(reader, writer),
+            (Model::Protobuf(reader), Model::Protobuf(writer)) => {
+                protobuf::incompatibilities(reader, writer)
+            }
+            (Model::JsonSchema(reader), Model::JsonSchema(writer)) => {
+                json_schema::incompatibilities(reader, writer)
+            }
+            _ => vec![format!(
+                "at /: the reader's format is {}, but the writer's is {}",
+                self.format.title(),
+                writer.format.title()
+            )],
+        }
+    }
+}
+
+fn parse(schema: &Schema) -> Result<ParsedSchema, String> {
+    let check_size = |text: &str| match schema.bytes() - schema.text.len() + text.len() {
+        ..=SCHEMA_BYTES_MAX => Ok(()),
+        _ => Err(format!(
+            "with its references, it is larger than {} MiB",
+            SCHEMA_BYTES_MAX >> 20
+        )),
+    };
+    check_size(&schema.text)?;
+    if schema.references.len() > REFERENCES_MAX {
+        return Err(format!("it has more than {REFERENCES_MAX} references"));
+    }
+    let (model, [text, normalized]) = match schema.format {
+        Format::Avro => {
+            let (model, texts) = avro::parse_with_texts(schema)?;
+            (Model::Avro(model), texts)
+        }
+        Format::Protobuf => {
+            let (model, texts) = ProtobufSchema::parse_with_texts(schema)?;
+            (Model::Protobuf(model), texts)
+        }
+        Format::JsonSchema => {
+            let (model, texts) = Subschemas::parse_with_texts(schema)?;
+            (Model::JsonSchema(model), texts)
+        }
+    };
+    // Either may be stored, and must then be readable.
+    check_size(&text)?;
+    check_size(&normalized)?;
+    Ok(ParsedSchema {
+        format: schema.format,
+        model,
+        text,
+        normalized,
+    })
+}
