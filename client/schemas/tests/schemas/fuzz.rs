@@ -2,14 +2,17 @@
 
 use std::sync::LazyLock;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use logd_schemas::limits::JSON_BYTES_MAX;
-use logd_schemas::{Decoder, Encoder, Format};
+use logd_schemas::{Decoder, Encoder, Format, ParsedSchema};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use serde::de::IgnoredAny;
 
-use crate::support::{Codec, PREFIX, schema, varint};
+use crate::identity;
+use crate::support::{Codec, PREFIX, parsed, schema, varint};
 
 const AVRO: &str = r#"{"type":"record","name":"Tree","fields":[
     {"name":"id","type":"long","default":0},
@@ -87,7 +90,59 @@ fn is_one_line(text: &str) -> bool {
     !text.contains(|c| c < ' ')
 }
 
+const REGISTERED: [(Format, &str); 4] = [
+    (Format::Avro, identity::AVRO),
+    (Format::JsonSchema, identity::JSON_SCHEMA),
+    (Format::Protobuf, identity::PROTO3),
+    (Format::Protobuf, identity::PROTO2),
+];
+
+/// Replaces a word with another of the same text, which often leaves a schema valid.
+fn reworded(text: &str, [target, source]: [Index; 2]) -> String {
+    let runs = text
+        .as_bytes()
+        .chunk_by(|left, right| left.is_ascii_alphanumeric() == right.is_ascii_alphanumeric());
+    let mut runs = Vec::from_iter(runs);
+    let words =
+        Vec::from_iter((0..runs.len()).filter(|index| runs[*index][0].is_ascii_alphanumeric()));
+    runs[*target.get(&words)] = runs[*source.get(&words)];
+    String::from_utf8(runs.concat()).unwrap()
+}
+
+/// A damaged schema is refused, or else it has a stable identity and can be compared.
+fn register(format: Format, text: &str, original: &ParsedSchema) {
+    let allocated = allocation_counter::measure(|| {
+        let schema = schema(format, text, &[]);
+        let reasons = match ParsedSchema::parse(&schema) {
+            Ok(damaged) => [
+                original.incompatibilities(&damaged),
+                parsed(&schema).incompatibilities(original),
+            ]
+            .concat(),
+            Err(error) => vec![error.to_string()],
+        };
+        assert!(
+            reasons.iter().all(|reason| is_one_line(reason)),
+            "{reasons:?}"
+        );
+    });
+    assert!(allocated.bytes_max < 8 << 20, "{allocated:?}");
+}
+
 proptest! {
+    #[test]
+    fn damaged_registrations((format, text) in select(&REGISTERED[..]), edits in edits(), words: [Index; 2], bit in 0..8) {
+        let original = ParsedSchema::parse(&schema(format, text, &[])).unwrap();
+        register(format, &String::from_utf8_lossy(&damaged(text.as_bytes(), &edits)), &original);
+        register(format, &reworded(text, words), &original);
+        if let Some(serialized) = original.serialized() {
+            let mut bytes = STANDARD.decode(serialized).unwrap();
+            register(format, &STANDARD.encode(damaged(&bytes, &edits)), &original);
+            *words[0].get_mut(&mut bytes) ^= 1_u8 << bit;
+            register(format, &STANDARD.encode(bytes), &original);
+        }
+    }
+
     #[test]
     fn damaged_records(all_edits in vec(edits(), 20)) {
         for (sample, edits) in all_edits.iter().flat_map(|edits| SAMPLES.iter().map(move |sample| (sample, edits))) {

@@ -11,8 +11,12 @@ mod stub_registry;
 mod support;
 
 mod avro;
+mod compatibility;
 mod fuzz;
+mod identity;
 mod json_schema;
+mod json_soundness;
 mod limits;
+mod parsing_limits;
 mod protobuf;
 mod registry;

@@ -1,6 +1,6 @@
 //! Schemas and records for the tests.
 
-use logd_schemas::{Decoder, Encoder, Format, Reference, Schema};
+use logd_schemas::{Decoder, Encoder, Format, ParsedSchema, Reference, Schema};
 
 /// The prefix of schema 7.
 pub const PREFIX: &[u8] = &[0, 0, 0, 0, 7];
@@ -89,4 +89,34 @@ pub fn field(number: u8, content: &[u8]) -> Vec<u8> {
         content,
     ]
     .concat()
+}
+
+/// Parses a schema, and checks that each of its other forms is the same schema.
+#[track_caller]
+pub fn parsed(schema: &Schema) -> ParsedSchema {
+    let parse = |text: &str| {
+        let other = Schema {
+            text: text.to_owned(),
+            ..schema.clone()
+        };
+        ParsedSchema::parse(&other)
+            .unwrap_or_else(|error| panic!("{error}\n{text:.3000}\n{:.3000}", schema.text))
+    };
+    let parsed = parse(&schema.text);
+    let forms = [parsed.text().to_owned(), parsed.normalized().to_owned()];
+    for form in forms.into_iter().chain(parsed.serialized()) {
+        let again = parse(&form);
+        assert_eq!(again.normalized(), parsed.normalized());
+        assert_eq!(again.incompatibilities(&parsed), [""; 0], "{form}");
+    }
+    parsed
+}
+
+/// Why a registry refuses the schema.
+#[track_caller]
+pub fn invalidity(schema: &Schema) -> String {
+    ParsedSchema::parse(schema)
+        .err()
+        .unwrap_or_else(|| panic!("{:.300} is accepted", schema.text))
+        .to_string()
 }

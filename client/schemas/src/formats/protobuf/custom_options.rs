@@ -151,8 +151,28 @@ fn written_value(option: &DynamicMessage) -> String {
         }
     }
     match text(option, "identifier_value") {
-        "" => format!("{{ {} }}", text(option, "aggregate_value")),
+        "" => format!("{{ {} }}", respaced(text(option, "aggregate_value"))),
         identifier => identifier.to_owned(),
+    }
+}
+
+/// The parser puts a space between all tokens, but Java's takes none after a sign or around a dot.
+fn respaced(aggregate: &str) -> String {
+    let (mut rest, mut out, mut previous) = (aggregate.as_bytes(), Vec::new(), &b"."[..]);
+    loop {
+        let had_space = rest.starts_with(b" ");
+        let Some(token) = next_token(&mut rest) else {
+            return String::from_utf8_lossy(&out).into_owned();
+        };
+        let is_word = |token: &[u8]| token[0].is_ascii_alphabetic();
+        let is_joined = previous == b"-"
+            || previous == b"." && is_word(token)
+            || token == b"." && is_word(previous);
+        if had_space && !is_joined {
+            out.push(b' ');
+        }
+        out.extend_from_slice(token);
+        previous = token;
     }
 }
 

@@ -83,7 +83,10 @@ fn compile_descriptor(schema: &mut Schema, bytes: &[u8]) -> Result<FileDescripto
         &decode(custom_options::definitions(file.parent_pool())?)?,
         Style::Faithful,
     )?;
-    if let Some(option) = printed.undefined_option {
+    // Some clients register Protobuf's own files, which may be newer than the built-in ones that replace them.
+    if let Some(option) = printed.undefined_option
+        && file.package_name() != "google.protobuf"
+    {
         return Err(format!(
             "an option sets {option}, which neither it nor its references define"
         ));
