@@ -86,6 +86,12 @@ impl StateLog for ReplicatedLog {
 
     fn settled_end(&self) -> BoxFuture<'_, Result<i64, ReadError>> {
         Box::pin(async move {
+            // An adopted topic may have been a mirror, whose end must precede the first local write.
+            let mirror = self.partition.mirror();
+            if !mirror.is_writable() {
+                let finished = Box::pin(mirror.finish()).await;
+                finished.map_err(|error| ReadError::Storage(error.to_string()))?;
+            }
             let is_settled = tokio::select! {
                 biased;
                 is_settled = self.partition.wait_until_committed(SETTLE_TIMEOUT) => is_settled,

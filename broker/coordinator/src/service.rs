@@ -127,10 +127,15 @@ impl<M: Send + 'static> Service<M> {
             let Some(service) = service.upgrade().filter(|_| is_open) else {
                 return;
             };
-            service.workers.lock().retain(|_, worker| worker.is_alive());
-            for partition in service.partitions() {
-                service.worker(partition);
-            }
+            service.start_workers();
+        }
+    }
+
+    /// Gives each local replica a worker, and ends the others.
+    pub fn start_workers(&self) {
+        self.workers.lock().retain(|_, worker| worker.is_alive());
+        for partition in self.partitions() {
+            self.worker(partition);
         }
     }
 

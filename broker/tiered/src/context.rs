@@ -6,7 +6,7 @@ use crate::error::{RemoteError, Result};
 use crate::reader::RemoteReader;
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
-use logd_base::config::replication::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use logd_base::config::replication::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
 use logd_base::config::topic::TopicConfig;
 use logd_cluster::{
     BrokerQuery, Cluster, Command, CommandError, FeatureLevel, QUERY_RESPONSE_BYTES_MAX,
@@ -25,7 +25,7 @@ use tokio::sync::{Notify, Semaphore};
 use tonic::transport::Channel;
 
 /// The internal topics that are backed up.
-pub const GROUP_TOPICS: [&str; 2] = [OFFSETS_TOPIC, SHARE_STATE_TOPIC];
+pub const BACKED_UP_INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC];
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -37,7 +37,7 @@ pub type LocalObjectLookup =
 pub fn upload_mode(topic: &Topic, config: &TopicConfig) -> UploadMode {
     let policy = config.remote();
     match (topic.internal, policy.is_tiered) {
-        (true, _) if GROUP_TOPICS.contains(&topic.name.as_str()) => UploadMode::Backup,
+        (true, _) if BACKED_UP_INTERNAL_TOPICS.contains(&topic.name.as_str()) => UploadMode::Backup,
         (false, true) if !policy.is_copy_disabled => UploadMode::Tiered,
         (false, false) if policy.is_backed_up => UploadMode::Backup,
         _ => UploadMode::Stopped,

@@ -26,6 +26,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(15);
 /// A consumer retries at a damaged object, and each inspection downloads all of it.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(600);
 
+/// Records are unreadable without their schemas, so those do not wait for the usual interval.
+const SCHEMAS_UPLOAD_INTERVAL_MS: i64 = 1_000;
+
 pub async fn run(context: Arc<TieredContext>, local_objects: Option<LocalObjectLookup>) {
     // A run that panicked has left the states of its tasks.
     context.tasks.lock().clear();
@@ -255,13 +258,17 @@ fn archive_inputs(
     progress
         .requested
         .take_if(|end| uploaded.end >= *end && uploaded.start >= partition.offsets().log_start);
+    let interval_ms = settings.config.remote.upload_interval_ms;
     Ok(Some(ArchiveInputs {
         now_ms: now_ms(),
         mode: upload_mode(topic, &config),
         config,
         metadata: (view.generation, view.applied),
         probe: context.probe()?,
-        upload_interval_ms: settings.config.remote.upload_interval_ms,
+        upload_interval_ms: match topic.is_schema_registry() {
+            true => interval_ms.min(SCHEMAS_UPLOAD_INTERVAL_MS),
+            false => interval_ms,
+        },
         delete_delay_ms: settings.config.remote.delete_delay_ms,
         object_bytes: settings.config.remote.object_bytes as u64,
         verifies_objects: settings.config.remote.verify_before_delete,

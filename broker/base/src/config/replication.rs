@@ -4,6 +4,8 @@ use super::start::TopicsConfig;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
+/// Internal only if the built-in schema registry has created or adopted it. Other registries use the name too.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// What the replication factors depend on, apart from the settings.

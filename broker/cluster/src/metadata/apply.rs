@@ -2,6 +2,7 @@
 
 use super::access::{alter_access_keys, alter_acls, alter_quotas, alter_users, create_first_users};
 use super::add_partitions::add_partitions;
+use super::adoption::adopt_topic;
 use super::command::{Answer, Command, PRODUCER_ID_BLOCK, Refusal};
 use super::configs::{alter_brokers, alter_config, alter_group};
 use super::level::FeatureLevel;
@@ -27,6 +28,7 @@ impl ClusterState {
             Command::CreateTopic(record) => self.create(record),
             Command::DeleteTopic { id, epoch } => self.delete(id.0, epoch),
             Command::AlterConfig { topic, alteration } => alter_config(self, topic.0, &alteration),
+            Command::AdoptTopic { topic, settings } => adopt_topic(self, topic.0, &settings),
             Command::AlterBrokers(wanted) => alter_brokers(self, &wanted),
             Command::AlterGroup(wanted) => alter_group(self, wanted),
             Command::AlterAcls { add, remove } => alter_acls(self, add, &remove),

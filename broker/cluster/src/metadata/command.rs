@@ -38,6 +38,11 @@ pub enum Command {
         topic: TopicId,
         alteration: Alteration,
     },
+    /// Makes a user's topic internal, and gives it the settings of its service.
+    AdoptTopic {
+        topic: TopicId,
+        settings: Alteration,
+    },
     /// Changes settings of brokers while they run.
     AlterBrokers(BrokerAlteration),
     /// Changes settings of a consumer group.

@@ -6,6 +6,7 @@ use super::command::{
 use super::level::FeatureLevel;
 use super::mirror_state::MirrorTopic;
 use super::remote_state::{ClusterBackup, TopicRestore};
+use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_base::config::topic as topic_config;
 
 /// The lowest level at which every broker accepts all of these values.
@@ -57,9 +58,9 @@ impl TopicRecord {
             overrides,
             manually_placed,
             mirror,
+            name,
+            internal,
             id: _,
-            name: _,
-            internal: _,
             partitions: _,
             replication: _,
             disks: _,
@@ -69,12 +70,17 @@ impl TopicRecord {
             recoveries: _,
             epochs_after: _,
         } = self;
-        let placement =
-            highest_used(&[(!manually_placed.is_empty(), FeatureLevel::REPLICA_PLACEMENT)]);
+        let own = highest_used(&[
+            (!manually_placed.is_empty(), FeatureLevel::REPLICA_PLACEMENT),
+            (
+                *internal && name == SCHEMAS_TOPIC,
+                FeatureLevel::SCHEMA_REGISTRY,
+            ),
+        ]);
         let mirror = mirror
             .as_deref()
             .map_or(FeatureLevel::FIRST, MirrorTopic::since);
-        taken_since(overrides.iter()).max(placement).max(mirror)
+        taken_since(overrides.iter()).max(own).max(mirror)
     }
 }
 
@@ -224,6 +230,7 @@ impl Command {
             Command::CreateFirstUsers { .. } => FeatureLevel::FIRST_USERS,
             Command::AlterAccessKeys(_) => FeatureLevel::OBJECTS,
             Command::ResourcesApplied {} => FeatureLevel::DECLARED_RESOURCES,
+            Command::AdoptTopic { settings, .. } => settings.since().max(FeatureLevel::SCHEMA_REGISTRY),
             Command::CreateTopic(topic) => topic.since(),
             Command::AlterConfig { alteration, .. } => alteration.since(),
             Command::AlterBrokers(wanted) => {

@@ -1,12 +1,15 @@
 //! Everything that a cluster stores, and whether a backup and a mirror carry it. Commands name what they leave behind.
 
 use super::state::ClusterState;
-use logd_base::config::replication::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use logd_base::config::replication::{
+    OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
+};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoredKind {
     Topics,
+    Schemas,
     ConsumerOffsets,
     ShareGroups,
     TransactionalIds,
@@ -34,8 +37,9 @@ pub enum Coverage {
 }
 
 impl StoredKind {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Topics,
+        Self::Schemas,
         Self::ConsumerOffsets,
         Self::ShareGroups,
         Self::TransactionalIds,
@@ -57,6 +61,7 @@ impl StoredKind {
         use Coverage::{Copied, LeftBehind, Recreated};
         match self {
             Self::Topics => ("topics", Copied, Copied),
+            Self::Schemas => ("schemas", Copied, Copied),
             Self::ConsumerOffsets => ("consumer groups' offsets", Copied, Copied),
             Self::ShareGroups => ("share groups", Copied, LeftBehind),
             Self::TransactionalIds => ("transactional IDs", Recreated, Recreated),
@@ -126,6 +131,7 @@ impl StoredKind {
                 OFFSETS_TOPIC => Self::ConsumerOffsets,
                 SHARE_STATE_TOPIC => Self::ShareGroups,
                 TRANSACTIONS_TOPIC => Self::TransactionalIds,
+                SCHEMAS_TOPIC => Self::Schemas,
                 "__tree" => Self::Tree,
                 "__object_index" | "__object_data" => Self::Objects,
                 _ => Self::OtherInternalTopics,

@@ -18,7 +18,7 @@
 //! | 14 | mirroring: links, mirror topics and their log entries |
 //! | 15 | logged expiration and compact state of producers; recorded losses of links and backups; S3 host names in use |
 //! | 16 | catch-up that its receiver paces; checks and repairs of replica placement; topics that a restore left behind; forgotten producers and the floor of producer IDs |
-//! | 17 | the topic settings of Kafka 3 (`topic_config::since`); `metadata.version` for Kafka's tools; a floor of producer IDs for each deleted topic's name |
+//! | 17 | the topic settings of Kafka 3 (`topic_config::since`); `metadata.version` for Kafka's tools; a floor of producer IDs for each deleted topic's name; the schema registry |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -114,6 +114,9 @@ impl FeatureLevel {
 
     /// Builds below it stop tracking all producers when any topic is deleted.
     pub const TOPIC_PRODUCER_FLOORS: Self = Self(17);
+
+    /// Builds below it neither serve, adopt nor back up the topic of the schema registry.
+    pub const SCHEMA_REGISTRY: Self = Self(17);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);

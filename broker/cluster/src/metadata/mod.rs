@@ -5,6 +5,7 @@
 
 pub(super) mod access;
 pub(super) mod add_partitions;
+mod adoption;
 mod apply;
 pub(super) mod certificates;
 pub(super) mod command;

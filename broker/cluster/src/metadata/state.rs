@@ -14,6 +14,7 @@ use super::mirror_state::{MirrorLinks, MirrorTopic};
 use super::remote_state::{RemoteState, TopicDefinition};
 use logd_base::access::{AccessKeys, Acl, Quotas, Rules, Users};
 use logd_base::config::live::ConfigOverrides;
+use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_base::config::topic::TopicConfig;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
@@ -160,6 +161,11 @@ struct Saved {
 }
 
 impl Topic {
+    /// Whether it holds the state of the built-in schema registry.
+    pub fn is_schema_registry(&self) -> bool {
+        self.internal && self.name == SCHEMAS_TOPIC
+    }
+
     pub fn definition(&self) -> TopicDefinition {
         TopicDefinition {
             id: TopicId(self.id),

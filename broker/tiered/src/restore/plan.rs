@@ -239,6 +239,9 @@ impl Planner<'_> {
             self.response.users,
             self.response.quotas,
         ] = [state.acls.len(), state.users.len(), state.quotas.len()].map(|count| count as u32);
+        if StoredKind::found_in(state).contains(&StoredKind::Schemas) {
+            self.warn("schemas that were registered after the last upload of _schemas are lost; the registry skips their IDs, as `logctl schema status` shows".into());
+        }
         if !state.acls.is_empty() && context.settings.snapshot().config.auth.acls != Acls::On {
             self.warn("the backup has ACLs, but this cluster does not enforce them: every client can read the restored records until auth.acls=on".into());
         }

@@ -1,7 +1,7 @@
 //! Finds the cluster and the topic that an operator means in a bucket.
 
 use crate::bucket::{BucketUrl, DELETION_MARKERS, Directory};
-use crate::context::{GROUP_TOPICS, TieredContext};
+use crate::context::{BACKED_UP_INTERNAL_TOPICS, TieredContext};
 use crate::error::{RemoteError, Result};
 use crate::metadata_backup;
 use crate::remote_partition::DATA;
@@ -27,10 +27,9 @@ pub struct SourceCluster {
 
 /// The topics that a cluster restore brings, by name.
 pub fn cluster_topics(state: &ClusterState) -> Vec<TopicDefinition> {
-    let restorable = state
-        .topics
-        .values()
-        .filter(|topic| !topic.internal || GROUP_TOPICS.contains(&topic.name.as_str()));
+    let restorable = state.topics.values().filter(|topic| {
+        !topic.internal || BACKED_UP_INTERNAL_TOPICS.contains(&topic.name.as_str())
+    });
     let mut topics: Vec<_> = restorable.map(|topic| topic.definition()).collect();
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     topics
@@ -255,7 +254,8 @@ pub async fn find_cluster(
             .any(|topic| !topic.internal)
     };
     let has_topics = |source: &SourceCluster| {
-        source.state.topics.values().any(|topic| !topic.internal)
+        let mut topics = source.state.topics.values();
+        topics.any(|topic| !topic.internal || topic.is_schema_registry())
             || (search != ClusterSearch::RestoreNewest && had_topics(source))
     };
     let advice = match search == ClusterSearch::RestoreNewest && found.iter().any(had_topics) {
