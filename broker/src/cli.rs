@@ -104,6 +104,8 @@ pub struct Flags {
     pub s3_listen: Option<String>,
     #[arg(long, value_name = "FILE", global = true, help = meaning("s3.key_file"))]
     pub s3_key_file: Option<String>,
+    #[arg(long, value_name = "HOST:PORT", global = true, help = meaning("schema_registry.listen"))]
+    pub schema_registry_listen: Option<String>,
     #[arg(long, value_name = "HOST:PORT,...", global = true,
         help = format!("{}; comma-separated, or repeat the flag", meaning("node.seeds")))]
     pub seed: Vec<String>,
@@ -146,6 +148,11 @@ impl Flags {
             ),
             ("s3.listen", "--s3-listen", &self.s3_listen),
             ("s3.key_file", "--s3-key-file", &self.s3_key_file),
+            (
+                "schema_registry.listen",
+                "--schema-registry-listen",
+                &self.schema_registry_listen,
+            ),
             ("node.seeds", "--seed", &seeds),
             ("node.insecure", "--insecure", &insecure),
             ("node.role", "--witness", &role),

@@ -9,7 +9,6 @@ use crate::objects::ClusterObjectStore;
 use crate::server::{LISTENER, S3Site, SecurityParts};
 use crate::{EndpointSettings, HostNames};
 use logd_base::access::MasterSecret;
-use logd_base::config::start::TlsMode;
 use logd_base::tasks::TaskSupervisor;
 use logd_coordinator::RegistrationError;
 use logd_network::ProtocolQuotas;
@@ -17,9 +16,7 @@ use logd_network::http::{HttpListener, HttpServer};
 use logd_proto::rpc::s3::s3_admin_server::{S3Admin, S3AdminServer};
 use logd_service::{
     BindContext, BoundListener, BrokerContext, OptionalService, ServiceError, StartContext,
-    certified_host,
 };
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,7 +74,7 @@ impl OptionalService for S3Service {
             source,
         })?;
         let address = listener.address();
-        let host = advertised_host(context, wanted.terms.tls, address.ip());
+        let host = context.advertised_host(wanted.terms.tls, address.ip());
         let settings = EndpointSettings {
             hosts: host_names(context, &host),
             cors_origins: config.cors_origins.clone(),
@@ -145,20 +142,6 @@ impl OptionalService for S3Service {
             server.drain(timeout).await;
         }
     }
-}
-
-/// An endpoint that is bound to all addresses and has no certificate takes the host of the first Kafka listener.
-fn advertised_host(context: &BindContext<'_>, tls: TlsMode, bound: IpAddr) -> String {
-    let certificates = context.certificates.filter(|_| tls != TlsMode::Off);
-    let kafka = context
-        .bound
-        .kafka
-        .first()
-        .filter(|_| bound.is_unspecified());
-    certificates
-        .and_then(|certificates| certified_host(&certificates.now(), bound))
-        .or(kafka.map(|listener| listener.advertised.0.clone()))
-        .unwrap_or_else(|| bound.to_string())
 }
 
 fn host_names(context: &BindContext<'_>, own: &str) -> HostNames {

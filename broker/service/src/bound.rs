@@ -41,6 +41,16 @@ impl BoundListener {
             terms: config.terms.clone(),
         }
     }
+
+    /// The URL that the clients of an HTTP listener are given, by the TLS mode at the start.
+    fn url(&self) -> String {
+        let scheme = match self.terms.tls {
+            TlsMode::Off => "http",
+            TlsMode::Optional | TlsMode::On => "https",
+        };
+        let (host, port) = &self.advertised;
+        format!("{scheme}://{}", join_host_port(host, *port))
+    }
 }
 
 /// Where everything listens, also when port 0 was asked for.
@@ -51,6 +61,8 @@ pub struct Bound {
     pub zookeeper: Option<BoundListener>,
     /// `None` unless `s3.listen` is set.
     pub s3: Option<BoundListener>,
+    /// `None` unless `schema_registry.listen` is set.
+    pub schema_registry: Option<BoundListener>,
     pub admin: SocketAddr,
     pub rpc: SocketAddr,
     /// The certificate's name for this broker, where brokers speak TLS.
@@ -64,17 +76,15 @@ impl Bound {
             .iter_mut()
             .chain(&mut self.zookeeper)
             .chain(&mut self.s3)
+            .chain(&mut self.schema_registry)
     }
 
-    /// The URL that S3 clients are given, by the TLS mode at the start.
     pub fn s3_endpoint(&self) -> Option<String> {
-        let listener = self.s3.as_ref()?;
-        let scheme = match listener.terms.tls {
-            TlsMode::Off => "http",
-            TlsMode::Optional | TlsMode::On => "https",
-        };
-        let (host, port) = &listener.advertised;
-        Some(format!("{scheme}://{}", join_host_port(host, *port)))
+        self.s3.as_ref().map(BoundListener::url)
+    }
+
+    pub fn schema_registry_url(&self) -> Option<String> {
+        self.schema_registry.as_ref().map(BoundListener::url)
     }
 }
 

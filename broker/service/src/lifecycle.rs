@@ -1,10 +1,10 @@
 //! The steps in the life of an optional service, and what the broker provides at each.
 
-use crate::bound::Bound;
+use crate::bound::{Bound, certified_host};
 use crate::operator::{OperatorApi, OperatorAuthorizer};
 use logd_base::access::Principal;
 use logd_base::config::live::DynamicConfig;
-use logd_base::config::start::{Config, ListenerConfig};
+use logd_base::config::start::{Config, ListenerConfig, TlsMode};
 use logd_base::login::PasswordVerifier;
 use logd_base::tasks::TaskSupervisor;
 use logd_base::tls::Certificates;
@@ -19,7 +19,7 @@ use logd_replication::peers::{Peers, TunnelAcceptor};
 use logd_storage::Disk;
 use std::any::Any;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::service::RoutesBuilder;
@@ -94,6 +94,18 @@ pub struct BindContext<'a> {
     /// The gRPC services of the rpc port, which opens before the broker has joined its cluster.
     pub rpc_routes: &'a mut RoutesBuilder,
     pub operators: &'a OperatorAuthorizer,
+}
+
+impl BindContext<'_> {
+    /// An endpoint that is bound to all addresses and has no certificate takes the host of the first Kafka listener.
+    pub fn advertised_host(&self, tls: TlsMode, bound: IpAddr) -> String {
+        let certificates = self.certificates.filter(|_| tls != TlsMode::Off);
+        let kafka = self.bound.kafka.first().filter(|_| bound.is_unspecified());
+        certificates
+            .and_then(|certificates| certified_host(&certificates.now(), bound))
+            .or(kafka.map(|listener| listener.advertised.0.clone()))
+            .unwrap_or_else(|| bound.to_string())
+    }
 }
 
 /// A broker that has joined its cluster and opened its replicas.

@@ -51,6 +51,9 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
     if let Some(endpoint) = facts.bound.s3_endpoint() {
         line("s3", endpoint);
     }
+    if let Some(url) = facts.bound.schema_registry_url() {
+        line("schemas", url);
+    }
     line(
         "admin",
         format!(
@@ -149,6 +152,7 @@ mod tests {
             }],
             zookeeper: None,
             s3: None,
+            schema_registry: None,
             admin: "127.0.0.1:9644".parse().unwrap(),
             rpc: "127.0.0.1:9645".parse().unwrap(),
             rpc_host: None,

@@ -140,6 +140,12 @@ fn identity(config: &Config, node_id: i32, bound: &Bound) -> Identity {
             bound.s3_endpoint().unwrap_or_default(),
             "The URL of this broker's S3 endpoint; empty if it is disabled.",
         ),
+        given(
+            "logd.schema.registry.url",
+            Kind::String,
+            bound.schema_registry_url().unwrap_or_default(),
+            "The URL of this broker's schema registry; empty if it is disabled.",
+        ),
     ];
     Identity {
         described: described.into(),
@@ -164,6 +170,7 @@ mod tests {
             }],
             zookeeper: None,
             s3: None,
+            schema_registry: None,
             admin: address,
             rpc: address,
             rpc_host: None,

@@ -75,6 +75,7 @@ impl Ports {
             kafka: Vec::new(),
             zookeeper: None,
             s3: None,
+            schema_registry: None,
             admin: admin_address,
             rpc: rpc.address(),
             rpc_host: certified.and_then(|c| certified_host(&c.now(), rpc.address().ip())),

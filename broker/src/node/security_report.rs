@@ -63,10 +63,15 @@ fn ports(services: &Services, bound: &Bound) -> Vec<api::Port> {
     let kafka = bound.kafka.iter().zip(&config.kafka.listeners);
     let zookeeper = bound.zookeeper.iter().zip(&config.zookeeper.listener);
     let s3 = bound.s3.iter().zip(&config.s3.listener);
+    let registry = bound
+        .schema_registry
+        .iter()
+        .zip(&config.schema_registry.listener);
     let listeners = kafka
         .map(|pair| ("kafka", pair))
         .chain(zookeeper.map(|pair| ("zookeeper", pair)))
-        .chain(s3.map(|pair| ("s3", pair)));
+        .chain(s3.map(|pair| ("s3", pair)))
+        .chain(registry.map(|pair| ("schema_registry", pair)));
     let mut ports: Vec<_> = listeners
         .map(|(kind, (bound, listener))| api::Port {
             kind: kind.into(),

@@ -22,6 +22,8 @@ impl OptionalServices {
             Box::new(logd_tiered::TieredService::new(local_objects)),
             #[cfg(feature = "mirror")]
             Box::new(logd_mirror::MirrorService::default()),
+            #[cfg(feature = "registry")]
+            Box::new(logd_registry::RegistryService::default()),
             #[cfg(feature = "console")]
             Box::new(logd_console::ConsoleService::default()),
         ]))
@@ -118,6 +120,8 @@ fn check_features(config: &Config) -> Result<(), ServiceError> {
         "remote.url is set, but this logd was built without the cargo feature `tiered`; unset it, or use a default build"
     } else if cfg!(not(feature = "mirror")) && config.mirror.config_dir.is_some() {
         "mirror.config_dir is set, but this logd was built without the cargo feature `mirror`; unset it, or use a default build"
+    } else if cfg!(not(feature = "registry")) && config.schema_registry.listener.is_some() {
+        "schema_registry.listen is set, but this logd was built without the cargo feature `registry`; unset it, or use a default build"
     } else if config.remote.url.is_none()
         && config
             .written

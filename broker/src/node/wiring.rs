@@ -66,7 +66,10 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
         generation: topic.generation(index),
         begins: topic.recoveries.get(&index).map_or(0, |r| r.term),
         epochs_after: topic.epochs_after,
-        internal: topic.internal && topic.name != crate::partition::OBJECT_DATA_TOPIC,
+        // Objects and schemas are users' data, and get no share of the disk reserve.
+        internal: topic.internal
+            && topic.name != crate::partition::OBJECT_DATA_TOPIC
+            && !topic.is_schema_registry(),
         bootstraps: topic.founder(&cluster.view(), index) == Some(cluster.disk()),
         leases: detector.clone(),
         timers: Timers::None,

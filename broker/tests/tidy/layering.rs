@@ -273,6 +273,7 @@ fn only_logd_and_the_console_depend_on_optional_services() {
             "logd-s3",
             "logd-tiered",
             "logd-mirror",
+            "logd-registry",
             "logd-console",
         ] {
             let depends = manifest.lines().any(|line| line.starts_with(service));

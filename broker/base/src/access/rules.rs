@@ -54,7 +54,13 @@ impl Namespace {
     /// The buckets of the S3 endpoint, such as `bucket:checkpoints`.
     pub const BUCKET: Self = Self("bucket:");
 
-    const ALL: [Self; 2] = [Self::TREE, Self::BUCKET];
+    /// The subjects of the schema registry, such as `subject:orders-value`.
+    pub const SUBJECT: Self = Self("subject:");
+
+    /// With an empty path, the registry's topic. It holds all subjects, so only an allow that names it counts.
+    pub const SCHEMAS_TOPIC: Self = Self("_schemas");
+
+    const ALL: [Self; 3] = [Self::TREE, Self::BUCKET, Self::SUBJECT];
 
     /// The name that ACLs use for a path.
     pub fn resource_name(self, path: &str) -> String {

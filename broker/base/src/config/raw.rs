@@ -54,6 +54,7 @@ raw_config! {
     transactions: TransactionsConfig,
     zookeeper: RawZooKeeper,
     s3: RawS3,
+    schema_registry: RawSchemaRegistry,
     resources: RawResources,
     storage: RawStorage,
     remote: RawRemote,

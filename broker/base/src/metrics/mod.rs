@@ -16,6 +16,7 @@ mod process;
 mod quotas;
 mod remote;
 mod s3;
+mod schema_registry;
 mod share;
 mod table;
 mod topics;
@@ -36,6 +37,7 @@ pub use remote::{
     set_remote_gauges,
 };
 pub use s3::S3Metrics;
+pub use schema_registry::{SchemaRegistryMetrics, SchemaRegistryUsage, set_schema_registry_usage};
 pub use share::{
     DiscardedRecords, ShareEvent, dead_letter_failed, share_records, share_records_discarded,
     share_sessions_changed,

@@ -281,6 +281,20 @@ declare_metrics! {
     /// ZooKeeper clients disconnected because their queue of unread responses was full
     ZOOKEEPER_SLOW_CLIENTS: Counter = "logd_zookeeper_slow_clients_total";
 
+    // The schema registry. Absent unless the cluster uses it.
+    /// schema registry requests by HTTP status; the operation is Other for an unknown route
+    SCHEMA_REGISTRY_REQUESTS: Counter = "logd_schema_registry_requests_total", labels ["operation", "status"];
+    /// time from the headers of a schema registry request to its response
+    SCHEMA_REGISTRY_REQUEST_SECONDS: Histogram = "logd_schema_registry_request_seconds", labels ["operation"];
+    /// subjects, including soft-deleted ones; 0 except on the registry's coordinator
+    SCHEMA_REGISTRY_SUBJECTS: Gauge = "logd_schema_registry_subjects";
+    /// versions of all subjects, including soft-deleted ones; 0 except on the registry's coordinator
+    SCHEMA_REGISTRY_VERSIONS: Gauge = "logd_schema_registry_versions";
+    /// size of the stored versions; 0 except on the registry's coordinator
+    SCHEMA_REGISTRY_BYTES: Gauge = "logd_schema_registry_bytes";
+    /// used fraction of the registry's limit on versions or bytes, whichever is higher; at 1, registrations fail
+    SCHEMA_REGISTRY_USAGE_RATIO: Gauge = "logd_schema_registry_usage_ratio";
+
     // The S3 endpoint. Absent unless `s3.listen` is set.
     /// S3 requests by HTTP status; the operation is Other if it is unsupported or the request failed before routing
     S3_REQUESTS: Counter = "logd_s3_requests_total", labels ["operation", "status"];

@@ -73,6 +73,8 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     set_zookeeper_tree(ZooKeeperTree::default());
     zookeeper_connection_closed("unread");
     S3Metrics::register().request_answered("GetObject", 200, Duration::from_millis(1));
+    SchemaRegistryMetrics::default().request_answered("Register", 200, Duration::from_millis(1));
+    set_schema_registry_usage(SchemaRegistryUsage::default());
     set_object_store_usage(ObjectStoreUsage::default());
     object_bytes_reclaimed(1);
     set_fetch_sessions(1, 2, 3);

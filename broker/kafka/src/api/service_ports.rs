@@ -4,6 +4,7 @@
 //! asked with DescribeSecurity, which all releases with these services answer.
 
 use super::Services;
+use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_base::config::start::Config;
 use logd_cluster::BrokerQuery;
 use logd_proto::ErrorCode;
@@ -17,6 +18,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 enum ServicePort {
     ZooKeeper,
     S3,
+    SchemaRegistry,
 }
 
 impl ServicePort {
@@ -25,6 +27,7 @@ impl ServicePort {
         match name {
             "__tree" => Some(Self::ZooKeeper),
             "__object_index" | "__object_data" => Some(Self::S3),
+            SCHEMAS_TOPIC => Some(Self::SchemaRegistry),
             _ => None,
         }
     }
@@ -34,6 +37,7 @@ impl ServicePort {
         match self {
             Self::ZooKeeper => "zookeeper",
             Self::S3 => "s3",
+            Self::SchemaRegistry => "schema_registry",
         }
     }
 
@@ -41,6 +45,7 @@ impl ServicePort {
         match self {
             Self::ZooKeeper => config.zookeeper.listener.is_some(),
             Self::S3 => config.s3.listener.is_some(),
+            Self::SchemaRegistry => config.schema_registry.listener.is_some(),
         }
     }
 }
@@ -75,6 +80,10 @@ impl Services {
         let running = |broker| Reservation::Running { broker, section };
         if port.is_open(&self.settings.snapshot().config) {
             return Some(running(local));
+        }
+        // Other registries create a topic of this name, which must also work while a broker is down.
+        if name == SCHEMAS_TOPIC && !self.names_private_topic(name) {
+            return None;
         }
         let request = DescribeSecurityRequest { here: true };
         let query = BrokerQuery::admin(&self.cluster, REQUEST_TIMEOUT).calling_dead_brokers();

@@ -6,7 +6,7 @@
 
 use super::permission::Question;
 use super::{Context, Services};
-use logd_base::access::{Kind, Operation, Resource};
+use logd_base::access::{Kind, Namespace, Operation, Resource};
 use logd_cluster::{ClusterState, Topic};
 use logd_proto::{ErrorCode, Uuid};
 
@@ -62,8 +62,8 @@ enum TopicClass {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rule {
     Allow,
-    /// Also without ACLs, because the service's own permissions apply there too.
-    SuperUsersOnly,
+    /// As a rule only super users, also without ACLs, because the service's own permissions apply there too.
+    Restricted,
     Refuse(ErrorCode),
 }
 
@@ -87,7 +87,7 @@ impl TopicAccess {
             | (Self::ListOffsets | Self::OffsetForLeaderEpoch | Self::DescribeProducers, _)
             // Offset commits are part of transactions.
             | (Self::Fetch | Self::AddToTransactionAsBroker | Self::WriteMarker, Internal) => Rule::Allow,
-            (Self::Fetch, Private) => Rule::SuperUsersOnly,
+            (Self::Fetch, Private) => Rule::Restricted,
             (Self::Produce | Self::DeleteRecords | Self::WriteMarker, _) => Rule::Refuse(ErrorCode::InvalidTopic),
             (Self::AddToTransaction | Self::AddToTransactionAsBroker, _) => Rule::Refuse(ErrorCode::TopicAuthorizationFailed),
         }
@@ -142,8 +142,8 @@ impl<'a> TopicResolver<'a> {
         };
         match self.access.rule(self.class_of(topic)) {
             Rule::Allow => Ok(topic),
-            Rule::SuperUsersOnly if self.may_read_as_super_user(topic) => Ok(topic),
-            Rule::SuperUsersOnly => Err(ErrorCode::TopicAuthorizationFailed),
+            Rule::Restricted if self.may_read_private(topic) => Ok(topic),
+            Rule::Restricted => Err(ErrorCode::TopicAuthorizationFailed),
             Rule::Refuse(code) => Err(code),
         }
     }
@@ -162,10 +162,15 @@ impl<'a> TopicResolver<'a> {
         }
     }
 
-    fn may_read_as_super_user(&self, topic: &Topic) -> bool {
+    fn may_read_private(&self, topic: &Topic) -> bool {
         let (requester, resource) = (self.context.requester(), Resource::topic(&topic.name));
-        self.services
-            .authorizer
-            .authorize_super_user(requester, Operation::Read, resource)
+        let authorizer = &self.services.authorizer;
+        match topic.is_schema_registry() {
+            // A mirror link copies the schemas, and should not need a super user for that.
+            true => {
+                authorizer.authorize_path(requester, Operation::Read, Namespace::SCHEMAS_TOPIC, "")
+            }
+            false => authorizer.authorize_super_user(requester, Operation::Read, resource),
+        }
     }
 }

@@ -11,13 +11,14 @@ use std::collections::BTreeMap;
 
 /// What a broker reports that is not a setting: some is found out at the start, some follows from
 /// settings.
-const DERIVED: [&str; 8] = [
+const DERIVED: [&str; 9] = [
     "advertised.listeners",
     "broker.id",
     "listeners",
     "logd.debug.build",
     "logd.operators.address",
     "logd.s3.endpoint",
+    "logd.schema.registry.url",
     "logd.zookeeper.address",
     "node.id",
 ];

@@ -21,6 +21,7 @@ pub mod remote;
 pub mod resources;
 pub mod rpc;
 pub mod s3;
+pub mod schema_registry;
 pub mod share;
 pub mod storage;
 pub mod tls;

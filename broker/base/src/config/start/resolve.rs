@@ -15,8 +15,9 @@ use crate::config::sections::{
     admin::AdminConfig, balance::BalanceConfig, console::ConsoleConfig, group::GroupConfig,
     kafka::KafkaConfig, listener::ListenerConfig, log::LogConfig, mirror::MirrorConfig,
     node::NodeConfig, remote::RemoteConfig, resources::ResourcesConfig, rpc::RpcConfig,
-    s3::S3Config, share::ShareConfig, storage::StorageConfig, topics::TopicsConfig,
-    transactions::TransactionsConfig, zookeeper::ZooKeeperConfig,
+    s3::S3Config, schema_registry::SchemaRegistryConfig, share::ShareConfig,
+    storage::StorageConfig, topics::TopicsConfig, transactions::TransactionsConfig,
+    zookeeper::ZooKeeperConfig,
 };
 use std::net::SocketAddr;
 
@@ -42,6 +43,7 @@ pub struct Config {
     pub transactions: TransactionsConfig,
     pub zookeeper: ZooKeeperConfig,
     pub s3: S3Config,
+    pub schema_registry: SchemaRegistryConfig,
     pub remote: RemoteConfig,
     pub mirror: MirrorConfig,
     pub resources: ResourcesConfig,
@@ -65,6 +67,7 @@ struct ResolvedPorts {
     admin: SocketAddr,
     zookeeper: Option<SocketAddr>,
     s3: Option<SocketAddr>,
+    schema_registry: Option<SocketAddr>,
 }
 
 impl TryFrom<RawConfig> for Config {
@@ -87,6 +90,10 @@ impl TryFrom<RawConfig> for Config {
             admin: socket_address("admin.addr", &raw.admin.addr)?,
             zookeeper: service_address("zookeeper.listen", &raw.zookeeper.listen)?,
             s3: service_address("s3.listen", &raw.s3.listen)?,
+            schema_registry: service_address(
+                "schema_registry.listen",
+                &raw.schema_registry.listen,
+            )?,
         };
         let config = Self::resolve(&raw, &raw, ports)?;
         Ok(Self { warnings, ..config })
@@ -103,6 +110,7 @@ impl Config {
         let tls = tls_files::of_broker(raw)?;
         let service = |name, addr: Option<_>| addr.map(|addr| service_listener(raw, name, addr));
         let zookeeper = service("zookeeper", ports.zookeeper).transpose()?;
+        let registry = service("schema_registry", ports.schema_registry).transpose()?;
         let s3 = service("s3", ports.s3).transpose()?;
         if s3.is_some() && raw.s3.key_file.is_empty() {
             let why = "the S3 endpoint needs s3.key_file: a file with the same random secret on all \
@@ -116,7 +124,7 @@ impl Config {
             let before = security::of_listener(started, started.kafka.listeners.get(index))?;
             authenticates |= before.authenticates() || listener.terms.authenticates();
         }
-        for listener in zookeeper.iter().chain(&s3) {
+        for listener in zookeeper.iter().chain(&s3).chain(&registry) {
             let before = security::of_listener(started, None)?;
             security::check_still_authenticates(&before, &listener.terms, raw, None)?;
             authenticates |= before.authenticates() || listener.terms.authenticates();
@@ -146,6 +154,7 @@ impl Config {
             transactions: raw.transactions.clone(),
             zookeeper: ZooKeeperConfig::resolve(&raw.zookeeper, zookeeper)?,
             s3: S3Config::resolve(&raw.s3, s3)?,
+            schema_registry: SchemaRegistryConfig::resolve(&raw.schema_registry, registry)?,
             remote: RemoteConfig::resolve(&raw.remote)?,
             mirror: MirrorConfig::resolve(&raw.mirror)?,
             resources: ResourcesConfig::resolve(&raw.resources)?,
@@ -177,6 +186,7 @@ impl Config {
             admin: self.admin.addr,
             zookeeper: self.zookeeper.listener.as_ref().map(|l| l.addr),
             s3: self.s3.listener.as_ref().map(|l| l.addr),
+            schema_registry: self.schema_registry.listener.as_ref().map(|l| l.addr),
         };
         let mut next = Self::resolve(&self.written, raw, ports)?;
 
@@ -211,9 +221,10 @@ impl Config {
         self.authenticates() || self.auth.acls != Acls::Off
     }
 
-    /// The Kafka listeners, then the ZooKeeper listener, then the S3 listener.
+    /// The Kafka listeners, then those of ZooKeeper, S3 and the schema registry.
     pub fn listeners(&self) -> impl Iterator<Item = &ListenerConfig> + Clone {
         let others = self.zookeeper.listener.iter().chain(&self.s3.listener);
+        let others = others.chain(&self.schema_registry.listener);
         self.kafka.listeners.iter().chain(others)
     }
 }

@@ -75,7 +75,10 @@ impl TokenVerifier {
 
     /// A token's key counts as unknown only after a load that began after the token arrived. Clients treat a rejection as
     /// final, so a new key must not be rejected for being new.
-    pub(in crate::login) async fn verify(&self, token: &str) -> Result<ValidToken, TokenError> {
+    ///
+    /// # Errors
+    /// If the token is invalid, or its key cannot be loaded.
+    pub async fn verify(&self, token: &str) -> Result<ValidToken, TokenError> {
         let mut state = self.state.clone();
         let earlier_loads = state.borrow().started;
         let reloading = async {

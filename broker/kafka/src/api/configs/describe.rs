@@ -28,6 +28,9 @@ const ZOOKEEPER_ADDRESS: &str = "logd.zookeeper.address";
 /// Needs no permission either: its users may have none outside buckets.
 const S3_ENDPOINT: &str = "logd.s3.endpoint";
 
+/// The same applies to the users of subjects.
+const SCHEMA_REGISTRY_URL: &str = "logd.schema.registry.url";
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DescribeConfigsError {
     #[error("this needs DescribeConfigs on it, which you do not have")]
@@ -67,7 +70,7 @@ pub fn describe(
         let needed = guarded(kind, name);
         // Describe on the cluster authorizes the admin API, which lists this address for every broker.
         let allowed = match only_broker_key(resource) {
-            Some(ZOOKEEPER_ADDRESS | S3_ENDPOINT) => true,
+            Some(ZOOKEEPER_ADDRESS | S3_ENDPOINT | SCHEMA_REGISTRY_URL) => true,
             Some(ADMIN_ADDRESS) => services.may_by_any(
                 context,
                 &[
@@ -96,14 +99,22 @@ fn only_broker_key(resource: &DescribeConfigsResource) -> Option<&str> {
     }
 }
 
-/// The broker's description of itself. It dates from the start, but the S3 endpoint's scheme follows `tls.mode`.
+/// The broker's description of itself. It dates from the start, but the scheme of its URLs follows `tls.mode`.
 fn identity(services: &Services, config: &Config) -> Vec<ConfigEntry> {
-    let scheme = match config.s3.listener.as_ref().map(|l| l.terms.tls) {
+    // Both listeners have the same TLS mode.
+    let listener = config
+        .s3
+        .listener
+        .as_ref()
+        .or(config.schema_registry.listener.as_ref());
+    let scheme = match listener.map(|l| l.terms.tls) {
         Some(TlsMode::Optional | TlsMode::On) => "https",
         Some(TlsMode::Off) | None => "http",
     };
     let mut entries = services.identity.described.to_vec();
-    let endpoint = entries.iter_mut().filter(|entry| entry.name == S3_ENDPOINT);
+    let endpoint = entries
+        .iter_mut()
+        .filter(|entry| entry.name == S3_ENDPOINT || entry.name == SCHEMA_REGISTRY_URL);
     for layer in endpoint.flat_map(|entry| &mut entry.layers) {
         if let Some((_, address)) = layer.value.split_once("://") {
             layer.value = format!("{scheme}://{address}");

@@ -286,7 +286,8 @@ pub(super) fn set(
     let is_closed = tables.iter().all(|l| authenticates(l) || is_local(l));
     t.result.restricts_access |= any_authenticates || is_closed;
     // These services may rely on the image's `node.insecure`, which no variable can turn on again.
-    let has_services = t.native.has("s3.listen") || t.native.has("zookeeper.listen");
+    let services = ["s3.listen", "schema_registry.listen", "zookeeper.listen"];
+    let has_services = services.iter().any(|key| t.native.has(key));
     let is_secure = match has_services {
         true => tables.iter().all(authenticates),
         false => any_authenticates && is_closed,

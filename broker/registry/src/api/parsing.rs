@@ -1,0 +1,138 @@
+//! Parses and compares schemas on blocking threads, so that a slow schema delays neither Kafka's clients nor lookups.
+
+use crate::client::CoordinatorClient;
+use crate::definition::SchemaDefinition;
+use crate::error::{ApiError, ErrorCode, Result};
+use crate::messages::SchemaVersion;
+use crate::references::ReferenceResolver;
+use crate::settings::Compatibility;
+use logd_schemas::{ParsedSchema, Schema};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+type Job = Box<dyn FnOnce(ParsedSchema) -> Vec<String> + Send>;
+
+/// A valid schema with all that it refers to.
+pub struct ValidSchema {
+    resolved: Arc<Schema>,
+    /// What is stored unless the schema is normalized.
+    pub text: String,
+    pub normalized: String,
+}
+
+pub struct SchemaParser {
+    client: CoordinatorClient,
+    threads: Arc<Semaphore>,
+}
+
+impl SchemaParser {
+    pub fn new(client: CoordinatorClient) -> Self {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        Self {
+            client,
+            threads: Arc::new(Semaphore::new(processors.div_ceil(2).min(4))),
+        }
+    }
+
+    pub async fn validate(&self, definition: &SchemaDefinition) -> Result<ValidSchema> {
+        let resolved = self.resolve(definition).await?;
+        let job =
+            |parsed: ParsedSchema| vec![parsed.text().to_owned(), parsed.normalized().to_owned()];
+        let [text, normalized] = self
+            .run(resolved.clone(), Box::new(job))
+            .await?
+            .try_into()
+            .unwrap_or_default();
+        Ok(ValidSchema {
+            resolved,
+            text,
+            normalized,
+        })
+    }
+
+    /// A Protobuf schema as a descriptor in base64; `None` for the other formats.
+    pub async fn serialize(&self, definition: &SchemaDefinition) -> Result<Option<String>> {
+        if definition.format() != Ok(logd_schemas::Format::Protobuf) {
+            return Ok(None);
+        }
+        let job = |parsed: ParsedSchema| Vec::from_iter(parsed.serialized());
+        Ok(self
+            .run(self.resolve(definition).await?, Box::new(job))
+            .await?
+            .pop())
+    }
+
+    /// Why `new` may not follow `earlier` at this level.
+    pub async fn compare(
+        &self,
+        new: &ValidSchema,
+        earlier: &SchemaVersion,
+        level: Compatibility,
+    ) -> Result<Vec<String>> {
+        let version = earlier.version;
+        let unusable = move |why: String| {
+            vec![format!(
+                "version {version} cannot be compared; delete it, or use the level NONE: {why}"
+            )]
+        };
+        let earlier = match self.resolve(&earlier.definition()?).await {
+            Err(error) if error.is(ErrorCode::InvalidSchema) => return Ok(unusable(error.message)),
+            resolved => resolved?,
+        };
+        let job = move |new: ParsedSchema| {
+            let earlier = match ParsedSchema::parse(&earlier) {
+                Ok(earlier) => earlier,
+                Err(error) => return unusable(error.to_string()),
+            };
+            let mut found = Vec::new();
+            if level.is_backward() {
+                for why in new.incompatibilities(&earlier) {
+                    found.push(format!(
+                        "the new schema cannot read the data of version {version}: {why}"
+                    ));
+                }
+            }
+            if level.is_forward() {
+                for why in earlier.incompatibilities(&new) {
+                    found.push(format!(
+                        "version {version} cannot read the data of the new schema: {why}"
+                    ));
+                }
+            }
+            found
+        };
+        self.run(new.resolved.clone(), Box::new(job)).await
+    }
+
+    async fn resolve(&self, definition: &SchemaDefinition) -> Result<Arc<Schema>> {
+        let invalid = |why: String| ApiError::invalid_schema(&why);
+        let mut resolver = ReferenceResolver::new(definition).map_err(invalid)?;
+        while let Some(reference) = resolver.next_missing() {
+            let target = match self
+                .client
+                .version(&reference.subject, reference.version, true)
+                .await
+            {
+                Err(error) if error.status() == 404 => None,
+                target => Some(target?.definition()?),
+            };
+            resolver.add(reference, target).map_err(invalid)?;
+        }
+        Ok(Arc::new(resolver.finish()))
+    }
+
+    async fn run(&self, schema: Arc<Schema>, job: Job) -> Result<Vec<String>> {
+        let thread = self.threads.clone().acquire_owned().await;
+        let finished = tokio::task::spawn_blocking(move || {
+            // Held by the thread, which goes on if the request times out.
+            let _thread = thread;
+            ParsedSchema::parse(&schema)
+                .map(job)
+                .map_err(|error| error.to_string())
+        });
+        let finished = finished
+            .await
+            .unwrap_or_else(|error| Err(error.to_string()));
+        finished.map_err(|why| ApiError::invalid_schema(&why))
+    }
+}

@@ -1,0 +1,187 @@
+//! The requests for one stored schema.
+
+use super::cache::CachedSchema;
+use super::context::{RequestContext, json_body, parse_body};
+use super::route::without_context;
+use crate::definition::{LATEST, SchemaDefinition};
+use crate::error::{ApiError, ErrorCode, Result};
+use crate::limits::REQUEST_TIMEOUT;
+use crate::messages::{IndexKey, Scan, SchemaVersion};
+use bytes::Bytes;
+use logd_base::access::Operation::Read;
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// After this, the expired entry of the cache is served instead.
+const RENEWAL_TIMEOUT: Duration = Duration::from_millis(500);
+
+pub fn schema_not_found() -> ApiError {
+    ErrorCode::SchemaNotFound.with("Schema not found")
+}
+
+fn wants_descriptor(context: &RequestContext) -> bool {
+    context.query.text("format") == "serialized"
+}
+
+/// The fields that all versions with one ID have in common.
+async fn schema_json(context: &RequestContext, version: &SchemaVersion) -> Result<Value> {
+    let record = version.record()?;
+    let definition =
+        SchemaDefinition::from_json(&record).map_err(|why| version.unreadable(&why))?;
+    if context.query.text("format") == "resolved" && !definition.references.is_empty() {
+        return Err(ErrorCode::NotPermitted
+            .with("format=resolved is not supported; request the references instead."));
+    }
+    let mut json = definition.to_json();
+    json["guid"] = definition.guid(&record).into();
+    if wants_descriptor(context)
+        && let Some(descriptor) = context.api.parser.serialize(&definition).await?
+    {
+        json["schema"] = descriptor.into();
+    }
+    Ok(json)
+}
+
+pub async fn version_json(context: &RequestContext, version: &SchemaVersion) -> Result<Value> {
+    let mut json = schema_json(context, version).await?;
+    json["subject"] = version.subject.as_str().into();
+    json["version"] = version.version.into();
+    json["id"] = version.id.into();
+    if version.is_deleted {
+        json["deleted"] = true.into();
+    }
+    Ok(json)
+}
+
+/// The schema in another response.
+pub fn text_of(response: &[u8]) -> Result<Bytes> {
+    Ok(parse_body(response)?["schema"]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned()
+        .into())
+}
+
+pub async fn version(context: &RequestContext, subject: &str, version: i32) -> Result<Bytes> {
+    context.authorize(Read, Some(subject))?;
+    let found = context
+        .api
+        .client
+        .version(subject, version, context.query.flag("deleted"))
+        .await?;
+    Ok(json_body(&version_json(context, &found).await?))
+}
+
+/// The latest version whose metadata has the properties in the query.
+pub async fn latest_with_metadata(context: &RequestContext, subject: &str) -> Result<Bytes> {
+    context.authorize(Read, Some(subject))?;
+    let (client, query) = (&context.api.client, &context.query);
+    let with_deleted = query.flag("deleted");
+    client.version(subject, LATEST, with_deleted).await?;
+    let mut versions = client.scan(
+        Some(subject),
+        Scan {
+            with_deleted,
+            with_values: true,
+            ..Scan::default()
+        },
+    );
+    let mut latest = None;
+    while let Some(version) = versions.next().await? {
+        let properties = &version.record()?["metadata"]["properties"];
+        if query
+            .all("key")
+            .zip(query.all("value"))
+            .all(|(key, value)| properties[&*key] == *value)
+        {
+            latest = Some(version);
+        }
+    }
+    Ok(json_body(
+        &version_json(context, &latest.ok_or_else(schema_not_found)?).await?,
+    ))
+}
+
+/// Consumers depend on this request, so a cached schema is served while the coordinator is unavailable.
+pub async fn schema(context: &RequestContext, index: &IndexKey) -> Result<Bytes> {
+    without_context(&context.query.text("subject"))?;
+    let format = context.query.text("format");
+    let key = (index.clone(), format == "serialized");
+    let cached = context.api.cache.get(&key, Instant::now());
+    // A subject that the caller may read can be newer than the entry.
+    let cached = cached
+        .filter(|(schema, _)| format != "resolved" && readable_subject(context, schema).is_some());
+    let schema = match cached {
+        Some((schema, false)) => schema,
+        expired => Box::pin(renew(context, index, expired.map(|(schema, _)| schema))).await?,
+    };
+    let subject = readable_subject(context, &schema).or(schema.subjects.first());
+    match context.authorize(Read, Some(subject.ok_or_else(schema_not_found)?)) {
+        Ok(()) => Ok(schema.response.clone()),
+        // The caller must not learn the subject's name.
+        Err(_) => Err(ErrorCode::Forbidden.with(format!(
+            "{} needs Read on a subject that has this schema.",
+            context.principal.as_str()
+        ))),
+    }
+}
+
+fn readable_subject<'a>(context: &RequestContext, schema: &'a CachedSchema) -> Option<&'a String> {
+    schema
+        .subjects
+        .iter()
+        .find(|subject| context.permits(Read, subject))
+}
+
+async fn renew(
+    context: &RequestContext,
+    index: &IndexKey,
+    expired: Option<Arc<CachedSchema>>,
+) -> Result<Arc<CachedSchema>> {
+    let limit = if expired.is_some() {
+        RENEWAL_TIMEOUT
+    } else {
+        REQUEST_TIMEOUT
+    };
+    let fetched = tokio::time::timeout(limit, fetch(context, index)).await;
+    match fetched
+        .unwrap_or_else(|_| Err(ErrorCode::Timeout.with("The schema could not be loaded in time.")))
+    {
+        Err(error) if !error.is(ErrorCode::SchemaNotFound) => expired.ok_or(error),
+        fetched => {
+            let key = (index.clone(), wants_descriptor(context));
+            context
+                .api
+                .cache
+                .set(key, fetched.clone().ok(), Instant::now());
+            fetched
+        }
+    }
+}
+
+async fn fetch(context: &RequestContext, index: &IndexKey) -> Result<Arc<CachedSchema>> {
+    let client = &context.api.client;
+    let scan = Scan {
+        index: Some(index.clone()),
+        with_deleted: true,
+        ..Scan::default()
+    };
+    let first = client
+        .scan(
+            None,
+            Scan {
+                with_values: true,
+                ..scan.clone()
+            },
+        )
+        .next()
+        .await?;
+    let first = first.ok_or_else(schema_not_found)?;
+    let response = Bytes::copy_from_slice(&json_body(&schema_json(context, &first).await?));
+    let (mut versions, mut subjects) = (client.scan(None, scan), Vec::new());
+    while let Some(version) = versions.next().await? {
+        subjects.push(version.subject);
+    }
+    Ok(Arc::new(CachedSchema { subjects, response }))
+}

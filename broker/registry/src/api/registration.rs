@@ -1,0 +1,375 @@
+//! The requests that bring a schema: lookups, compatibility checks and registrations.
+//!
+//! The receiving broker does the checks. The coordinator accepts a registration only if what was checked is still current.
+
+use super::context::{RequestContext, json_body, parse_body};
+use super::parsing::ValidSchema;
+use super::reads::{schema_not_found, version_json};
+use super::route::checked_subject;
+use crate::definition::{LATEST, SchemaDefinition, integer, object};
+use crate::error::{ApiError, ErrorCode, Result};
+use crate::messages::{IndexKey, Operation, Registration, Scan, SchemaVersion};
+use crate::references;
+use crate::settings::{Compatibility, Mode};
+use bytes::Bytes;
+use logd_base::access::Operation::{AlterConfigs, Read, Write};
+use logd_schemas::Format;
+use logd_schemas::limits::REFERENCES_MAX;
+use serde_json::Value;
+
+pub async fn look_up(context: &RequestContext, subject: &str, body: &[u8]) -> Result<Bytes> {
+    context.authorize(Read, Some(subject))?;
+    let with_deleted = context.query.flag("deleted");
+    context
+        .api
+        .client
+        .version(subject, LATEST, with_deleted)
+        .await?;
+    let mut submitted = SubmittedSchema::read(context, subject, body).await?;
+    (submitted.id, submitted.version) = (None, None);
+    let mut found = submitted.find(false).await?;
+    if found.is_none() && with_deleted {
+        found = submitted.find(true).await?;
+    }
+    Ok(json_body(
+        &version_json(context, &found.ok_or_else(schema_not_found)?).await?,
+    ))
+}
+
+/// Without a version, it makes the check of a registration.
+pub async fn check(
+    context: &RequestContext,
+    subject: &str,
+    version: Option<i32>,
+    body: &[u8],
+) -> Result<Bytes> {
+    context.authorize(Read, Some(subject))?;
+    let client = &context.api.client;
+    let mut described = client.call(Some(subject), Operation::Describe(())).await?;
+    let earlier = match version {
+        None | Some(LATEST) => described.versions.pop(),
+        Some(version) => match client.version(subject, version, false).await {
+            Err(error) if error.status() == 404 => {
+                return Err(ApiError::version_not_found(version));
+            }
+            found => Some(found?),
+        },
+    };
+    let (level, verbose) = (
+        described.settings.compatibility(),
+        context.query.flag("verbose"),
+    );
+    let mut submitted = SubmittedSchema::read(context, subject, body).await?;
+    let messages = submitted
+        .incompatibilities(level, earlier, version.is_none())
+        .await?;
+    Ok(json_body(&object(vec![
+        ("is_compatible", messages.is_empty().into()),
+        ("messages", verbose.then(|| Value::from(messages)).into()),
+    ])))
+}
+
+pub async fn register(context: &RequestContext, subject: &str, body: &[u8]) -> Result<Bytes> {
+    context.authorize(Write, Some(subject))?;
+    // Each repetition means that another change has succeeded. The request's deadline ends them.
+    loop {
+        let submitted = SubmittedSchema::read(context, subject, body).await?;
+        if let Some(registered) = submitted.try_register().await? {
+            return Ok(json_body(&version_json(context, &registered).await?));
+        }
+    }
+}
+
+struct SubmittedSchema<'a> {
+    context: &'a RequestContext,
+    subject: &'a str,
+    definition: SchemaDefinition,
+    id: Option<i32>,
+    version: Option<i32>,
+    /// The versions that the definition names.
+    references: Vec<SchemaVersion>,
+    /// Parsed only when needed, because most requests repeat a stored text.
+    valid: Option<ValidSchema>,
+}
+
+/// Clients send 0 or -1 for an ID or a version that they leave to the registry.
+fn requested_number(json: &Value, name: &str) -> Result<Option<i32>> {
+    match integer(&json[name]) {
+        None if !json[name].is_null() => {
+            Err(ErrorCode::BadRequest.with(format!("`{name}` must be a number below 2^31.")))
+        }
+        number => Ok(number.filter(|number| *number > 0)),
+    }
+}
+
+impl<'a> SubmittedSchema<'a> {
+    async fn read(context: &'a RequestContext, subject: &'a str, body: &[u8]) -> Result<Self> {
+        let json = parse_body(body)?;
+        let definition =
+            SchemaDefinition::from_json(&json).map_err(|why| ApiError::invalid_schema(&why))?;
+        let (id, version) = (
+            requested_number(&json, "id")?,
+            requested_number(&json, "version")?,
+        );
+        drop(json);
+        definition
+            .check_contract()
+            .map_err(|why| ApiError::invalid_schema(&why))?;
+        let mut submitted = Self {
+            context,
+            subject,
+            definition,
+            id,
+            version,
+            references: Vec::new(),
+            valid: None,
+        };
+        submitted.pin_references().await?;
+        Ok(submitted)
+    }
+
+    /// Authorizes the references, and replaces `LATEST` with a number.
+    async fn pin_references(&mut self) -> Result<()> {
+        if self.definition.references.len() > REFERENCES_MAX {
+            return Err(ApiError::invalid_schema(&references::too_large()));
+        }
+        for reference in &mut self.definition.references {
+            reference.subject = checked_subject(&reference.subject)?;
+            self.context.authorize(Read, Some(&reference.subject))?;
+            let client = &self.context.api.client;
+            let target = match client
+                .version(
+                    &reference.subject,
+                    reference.version,
+                    reference.version != LATEST,
+                )
+                .await
+            {
+                Err(error) if error.status() == 404 => {
+                    return Err(ApiError::invalid_schema(&references::unresolved(reference)));
+                }
+                target => target?,
+            };
+            reference.version = target.version;
+            self.references.push(target.without_value());
+        }
+        let all = &self.definition.references;
+        match all.iter().find(|one| {
+            all.iter()
+                .any(|other| other.name == one.name && other != *one)
+        }) {
+            Some(ambiguous) => Err(ApiError::invalid_schema(&format!(
+                "two references have the name '{:.200}'",
+                ambiguous.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    async fn validate(&mut self) -> Result<&ValidSchema> {
+        let valid = match self.valid.take() {
+            Some(valid) => valid,
+            None => self.context.api.parser.validate(&self.definition).await?,
+        };
+        Ok(self.valid.insert(valid))
+    }
+
+    /// The subject's last version with this text, or else with an equivalent one.
+    async fn find(&mut self, with_deleted: bool) -> Result<Option<SchemaVersion>> {
+        let exact = self.definition.fingerprint(&self.definition.text);
+        if let found @ Some(_) = self
+            .find_in(IndexKey::Fingerprint(exact), None, with_deleted)
+            .await?
+        {
+            return Ok(found);
+        }
+        let valid = self.validate().await?;
+        let texts = [valid.text.clone(), valid.normalized.clone()];
+        let [stored, normalized] = texts.map(|text| self.definition.fingerprint(&text));
+        for (index, fingerprint) in [
+            (IndexKey::Fingerprint(stored), None),
+            (IndexKey::Fingerprint(normalized.clone()), None),
+            (IndexKey::Adopted(()), Some(normalized.as_str())),
+        ] {
+            if let found @ Some(_) = self.find_in(index, fingerprint, with_deleted).await? {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    /// With a fingerprint, each version of the index is parsed and compared with it.
+    async fn find_in(
+        &self,
+        index: IndexKey,
+        fingerprint: Option<&str>,
+        with_deleted: bool,
+    ) -> Result<Option<SchemaVersion>> {
+        let api = &self.context.api;
+        let scan = Scan {
+            index: Some(index),
+            with_deleted,
+            with_values: true,
+            ..Scan::default()
+        };
+        let (mut versions, mut found) = (api.client.scan(Some(self.subject), scan), None);
+        while let Some(version) = versions.next().await? {
+            if !version.matches(self.id, self.version) {
+                continue;
+            }
+            if let Some(fingerprint) = fingerprint {
+                let definition = version.definition()?;
+                match api.parser.validate(&definition).await {
+                    Ok(valid) if definition.fingerprint(&valid.normalized) == fingerprint => {}
+                    Err(error) if !error.is(ErrorCode::InvalidSchema) => return Err(error),
+                    _ => continue,
+                }
+            }
+            found = Some(version);
+        }
+        Ok(found)
+    }
+
+    /// Compares the schema with `earlier`, and with all versions if `whole_subject` and the level ask for that.
+    async fn incompatibilities(
+        &mut self,
+        level: Compatibility,
+        earlier: Option<SchemaVersion>,
+        whole_subject: bool,
+    ) -> Result<Vec<String>> {
+        let (api, subject) = (&self.context.api, self.subject);
+        let valid = self.validate().await?;
+        let Some(earlier) = earlier.filter(|_| level != Compatibility::None) else {
+            return Ok(Vec::new());
+        };
+        let mut found = api.parser.compare(valid, &earlier, level).await?;
+        let mut versions = api.client.scan(
+            Some(subject),
+            Scan {
+                with_values: true,
+                ..Scan::default()
+            },
+        );
+        while found.is_empty()
+            && whole_subject
+            && level.is_transitive()
+            && let Some(other) = versions
+                .next()
+                .await?
+                .filter(|other| other.version < earlier.version)
+        {
+            found = api.parser.compare(valid, &other, level).await?;
+        }
+        Ok(found)
+    }
+
+    /// A new version keeps what its request leaves out, such as the rules that encrypt fields. Returns whether there was any.
+    async fn inherit(&mut self, latest: SchemaDefinition) -> Result<bool> {
+        let before = self.definition.clone();
+        if before.metadata.is_null() {
+            self.definition.metadata = latest.metadata;
+        }
+        if before.rule_set.is_null() {
+            self.definition.rule_set = latest.rule_set;
+        }
+        if before.only_changes_contract() {
+            self.context.authorize(Read, Some(self.subject))?;
+            (self.definition.text, self.definition.schema_type) = (latest.text, latest.schema_type);
+            self.definition.references = latest.references;
+            self.pin_references().await?;
+        }
+        Ok(self.definition != before)
+    }
+
+    /// `None` if the subject, its settings or a reference changed during the checks.
+    async fn try_register(mut self) -> Result<Option<SchemaVersion>> {
+        let (context, subject) = (self.context, self.subject);
+        let mut described = context
+            .api
+            .client
+            .call(Some(subject), Operation::Describe(()))
+            .await?;
+        let (settings, latest) = (described.settings, described.versions.pop());
+        if !self.definition.only_changes_contract()
+            && let found @ Some(_) = self.find(false).await?
+        {
+            return Ok(found);
+        }
+        match settings.mode() {
+            Mode::ReadWrite => {
+                if let Some(latest) = &latest
+                    && self.inherit(latest.definition()?).await?
+                    && let found @ Some(_) = self.find(false).await?
+                {
+                    return Ok(found);
+                }
+                self.require_compatible(settings.compatibility(), latest.clone())
+                    .await?;
+            }
+            // All subjects share the IDs, so a permission on one must not suffice to choose them.
+            Mode::Import if self.id.is_some() => context.authorize(AlterConfigs, None)?,
+            // The coordinator refuses the others.
+            _ => {}
+        }
+        // An import keeps its text, and so its GUID. A descriptor in base64 has no brace or semicolon.
+        let is_descriptor = self.definition.format() == Ok(Format::Protobuf)
+            && !self.definition.text.contains(['{', ';']);
+        let keeps_text = settings.mode() == Mode::Import && !is_descriptor;
+        let mut definition = self.definition.clone();
+        let valid = self.validate().await?;
+        if context.query.flag("normalize") || (settings.normalize() && !keeps_text) {
+            definition.text.clone_from(&valid.normalized);
+        } else if !keeps_text {
+            definition.text.clone_from(&valid.text);
+        }
+        let registration = Registration {
+            definition: definition.to_json().to_string(),
+            fingerprint: definition.fingerprint(&valid.normalized),
+            id: self.id,
+            version: self.version,
+            checked_settings: settings,
+            checked_latest: latest.as_ref().map(SchemaVersion::without_value),
+            checked_references: self.references,
+        };
+        let registered = match context
+            .api
+            .client
+            .call(Some(subject), Operation::Register(Box::new(registration)))
+            .await
+        {
+            Ok(response) if response.is_outdated => return Ok(None),
+            response => response.and_then(|response| response.into_version()),
+        };
+        let what = registered.as_ref().map_or("a schema".into(), |new| {
+            format!("schema {} as version {}", new.id, new.version)
+        });
+        context.audit(
+            &format!("registered {what} of subject {subject:?}"),
+            registered.as_ref().err(),
+        );
+        registered.map(Some)
+    }
+
+    async fn require_compatible(
+        &mut self,
+        level: Compatibility,
+        latest: Option<SchemaVersion>,
+    ) -> Result<()> {
+        if let Some(deleted) = self.references.iter().find(|target| target.is_deleted) {
+            let why = format!(
+                "it refers to version {} of subject '{}', which is deleted",
+                deleted.version, deleted.subject
+            );
+            return Err(ApiError::invalid_schema(&why));
+        }
+        match self.incompatibilities(level, latest, true).await?.as_slice() {
+            [] => Ok(()),
+            found => Err(ErrorCode::Incompatible.with(format!(
+                "The schema is incompatible with an earlier schema of subject '{}', whose level is {}: {}",
+                self.subject,
+                level.name(),
+                found.join("; ")
+            ))),
+        }
+    }
+}
