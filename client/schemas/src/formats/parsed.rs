@@ -30,6 +30,24 @@ impl ParsedSchema {
             .map_err(|why| Error::invalid(format!("the schema is not valid {title}: {why}")))
     }
 
+    /// Like [`parse`](Self::parse), but an Avro schema then defines the referenced types itself. Java's serializer looks
+    /// schemas up in that form, and `format=resolved` requests it.
+    pub fn parse_resolved(schema: &Schema) -> Result<ParsedSchema, Error> {
+        let parsed = ParsedSchema::parse(schema)?;
+        if schema.format != Format::Avro || schema.references.is_empty() {
+            return Ok(parsed);
+        }
+        let text = avro::with_references_inlined(schema);
+        let text =
+            text.map_err(|why| Error::invalid(format!("cannot resolve the schema: {why}")))?;
+        ParsedSchema::parse(&Schema {
+            text,
+            references: Vec::new(),
+            file: None,
+            ..*schema
+        })
+    }
+
     /// The text to store without normalization: compact JSON, or the source of a `.proto` file.
     pub fn text(&self) -> &str {
         &self.text

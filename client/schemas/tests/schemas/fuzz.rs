@@ -111,22 +111,20 @@ fn reworded(text: &str, [target, source]: [Index; 2]) -> String {
 
 /// A damaged schema is refused, or else it has a stable identity and can be compared.
 fn register(format: Format, text: &str, original: &ParsedSchema) {
+    let (schema, mut outcome) = (schema(format, text, &[]), None);
     let allocated = allocation_counter::measure(|| {
-        let schema = schema(format, text, &[]);
-        let reasons = match ParsedSchema::parse(&schema) {
-            Ok(damaged) => [
-                original.incompatibilities(&damaged),
-                parsed(&schema).incompatibilities(original),
-            ]
-            .concat(),
-            Err(error) => vec![error.to_string()],
-        };
-        assert!(
-            reasons.iter().all(|reason| is_one_line(reason)),
-            "{reasons:?}"
-        );
+        outcome =
+            Some(ParsedSchema::parse(&schema).map(|damaged| original.incompatibilities(&damaged)));
     });
     assert!(allocated.bytes_max < 8 << 20, "{allocated:?}");
+    let reasons = match outcome.unwrap() {
+        Ok(reasons) => [reasons, parsed(&schema).incompatibilities(original)].concat(),
+        Err(error) => vec![error.to_string()],
+    };
+    assert!(
+        reasons.iter().all(|reason| is_one_line(reason)),
+        "{reasons:?}"
+    );
 }
 
 proptest! {

@@ -58,6 +58,29 @@ fn the_forms_of_avro() {
 }
 
 #[test]
+fn resolving_defines_each_avro_type_at_its_first_use() {
+    let hash = r#"{"type":"fixed","name":"Hash","size":2}"#;
+    let line = r#"{"type":"record","name":"a.Line","fields":[{"name":"unit","type":{"type":"enum","name":"Unit","symbols":["G"]}},
+        {"name":"next","type":["Line","Hash"]}]}"#;
+    let order = r#"{"type":"record","name":"b.Order","fields":[{"name":"unit","type":{"type":"a.Unit"}},
+        {"name":"lines","type":{"type":"array","items":"a.Line"}}]}"#;
+    let expected = r#"{"type":"record","name":"b.Order","fields":[{"name":"unit","type":{"type":"enum","name":"a.Unit","symbols":["G"]}},
+        {"name":"lines","type":{"type":"array","items":{"type":"record","name":"a.Line","fields":[{"name":"unit","type":"Unit"},
+        {"name":"next","type":["Line",{"type":"fixed","name":"Hash","namespace":"","size":2}]}]}}}]}"#;
+    for (text, expected) in [(order, expected), (AVRO, AVRO)] {
+        let resolved = ParsedSchema::parse_resolved(&schema(
+            Format::Avro,
+            text,
+            &[("a.Line", line), ("Hash", hash)],
+        ));
+        assert_eq!(
+            resolved.unwrap().normalized(),
+            parse(Format::Avro, expected).normalized()
+        );
+    }
+}
+
+#[test]
 fn the_forms_of_json_schema() {
     let json = parse(Format::JsonSchema, JSON_SCHEMA);
     let normalized = concat!(

@@ -103,11 +103,19 @@ pub fn parsed(schema: &Schema) -> ParsedSchema {
             .unwrap_or_else(|error| panic!("{error}\n{text:.3000}\n{:.3000}", schema.text))
     };
     let parsed = parse(&schema.text);
+    // As in Java, an Avro record cannot read itself if a field's alias names another field.
+    let own_reasons = parsed.incompatibilities(&parsed);
+    assert!(
+        own_reasons
+            .first()
+            .is_none_or(|reason| reason.contains("aliases match several")),
+        "{own_reasons:?}"
+    );
     let forms = [parsed.text().to_owned(), parsed.normalized().to_owned()];
     for form in forms.into_iter().chain(parsed.serialized()) {
         let again = parse(&form);
         assert_eq!(again.normalized(), parsed.normalized());
-        assert_eq!(again.incompatibilities(&parsed), [""; 0], "{form}");
+        assert_eq!(again.incompatibilities(&parsed), own_reasons, "{form}");
     }
     parsed
 }

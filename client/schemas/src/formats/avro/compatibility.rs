@@ -86,23 +86,21 @@ fn resolve<'a>(
 fn resolve_fields<'a>(proof: &mut Proof<'a>, types: &[Type], read: &'a [Field], written: &[Field]) {
     let positions = index(proof, written.len(), &|index| &written[index].name);
     for field in read {
-        let mut source = None;
+        let (mut source, mut is_ambiguous) = (None, false);
         for name in std::iter::once(&field.name).chain(&field.aliases) {
-            proof.spend_on(name);
-            if let Some(position) = positions.get(name.as_str())
-                && source
-                    .replace(position)
-                    .is_some_and(|other| other != position)
+            if proof.spend_on(name)
+                && let Some(position) = positions.get(name.as_str())
             {
-                proof.fail(
-                    &field.name,
-                    format_args!(
-                        "the reader's name and aliases match several of the writer's fields"
-                    ),
-                );
+                is_ambiguous |= source
+                    .replace(position)
+                    .is_some_and(|other| other != position);
             }
         }
         match (source, &field.default) {
+            _ if is_ambiguous => proof.fail(
+                &field.name,
+                format_args!("the reader's name and aliases match several of the writer's fields"),
+            ),
             (Some(position), _) => proof.require(
                 &field.name,
                 (0, field.type_index, written[*position].type_index),
