@@ -139,6 +139,7 @@ fn schemas_that_would_be_amplified_are_refused() {
     let fields = numbered(3_000, "optional bool f@ = @;", "");
     let deep_descriptor = (0..90).fold(Vec::new(), |inner, _| field(3, &inner));
     let cases = [
+(Format::Protobuf, format!("package {long:.900}; message M {{ {fields} }} message N {{ {fields} }}"), "names are too long"),
         (Format::Avro, " ".repeat(SCHEMA_BYTES_MAX + 1), "larger than 2 MiB"),
         (Format::Avro, nested(10_000, "[", "", "]"), "levels deep"),
         (Format::Avro, format!(r#"{{"type":"record","name":"{long}.R","fields":[{avro_fields}]}}"#), "names are too long"),

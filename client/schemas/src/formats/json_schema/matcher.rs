@@ -6,6 +6,7 @@ use super::super::proof::Proof;
 use super::patterns::translate;
 
 const PATTERN_BYTES_MAX: usize = 1_000;
+const NAME_BYTES_MAX: usize = 128;
 const PROGRAM_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Default)]
@@ -14,10 +15,11 @@ pub(super) struct Matcher<'a> {
 }
 
 impl<'a> Matcher<'a> {
-    /// `None` if it is unknown: the pattern is too large or has look-ahead, or the name is not ASCII.
+    /// `None` if it is unknown: the pattern is too large or has look-ahead, or the name is long or not ASCII.
     pub fn is_match(&mut self, proof: &mut Proof, pattern: &'a str, name: &str) -> Option<bool> {
         if !proof.spend(8 * (name.len() + 1) + self.compiled.len())
             || pattern.len() > PATTERN_BYTES_MAX
+            || name.len() > NAME_BYTES_MAX
             || !name.is_ascii()
         {
             return None;

@@ -6,7 +6,7 @@ use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescr
 use super::super::json;
 use super::super::sorting::order;
 use super::descriptor::qualified;
-use crate::limits::{DEPTH_MAX, FULL_NAME_BYTES_MAX, REFERENCES_MAX};
+use crate::limits::{DEPTH_MAX, FULL_NAME_BYTES_MAX, QUALIFIED_NAME_BYTES_MAX, REFERENCES_MAX};
 
 /// Leaves room for the built-in files.
 const IMPORTS_MAX: usize = 2 * REFERENCES_MAX;
@@ -121,13 +121,25 @@ pub(super) fn enforce(file: &mut FileDescriptorProto) -> Result<(), String> {
     file.source_code_info
         .take_if(|info| info.location.len() > LOCATIONS_MAX);
     check_imports(file)?;
-    check_types(file.package(), &file.message_type, &file.enum_type)
+    let mut name_bytes = file.package().len() * file.extension.len();
+    check_types(
+        file.package(),
+        &file.message_type,
+        &file.enum_type,
+        &mut name_bytes,
+    )?;
+    // The library keeps several copies of each.
+    match name_bytes > QUALIFIED_NAME_BYTES_MAX / 4 {
+        true => Err("its full names are too long".to_owned()),
+        false => Ok(()),
+    }
 }
 
 fn check_types(
     scope: &str,
     messages: &[DescriptorProto],
     enums: &[EnumDescriptorProto],
+    name_bytes: &mut usize,
 ) -> Result<(), String> {
     if scope.len() > FULL_NAME_BYTES_MAX {
         return Err(long_name());
@@ -143,6 +155,7 @@ fn check_types(
         for range in &enumeration.reserved_range {
             ranges.push((range.start(), range.end()));
         }
+        *name_bytes += scope.len() * (1 + enumeration.value.len());
         check_ranges(enumeration.name(), &ranges)?;
     }
     for message in messages {
@@ -153,9 +166,10 @@ fn check_types(
         for range in &message.extension_range {
             ranges.push((range.start(), range.end() - 1));
         }
+        *name_bytes += name.len() * (1 + message.field.len() + message.extension.len());
         check_ranges(&name, &ranges)?;
         check_standard_options(&name, message)?;
-        check_types(&name, &message.nested_type, &message.enum_type)?;
+        check_types(&name, &message.nested_type, &message.enum_type, name_bytes)?;
     }
     Ok(())
 }
