@@ -69,6 +69,8 @@ mod retention;
 #[cfg(feature = "s3")]
 mod s3;
 mod sasl;
+#[cfg(feature = "registry")]
+mod schema_registry;
 mod secure_cluster;
 mod secure_files;
 mod secure_listeners;

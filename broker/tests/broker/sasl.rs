@@ -142,7 +142,7 @@ fn signing_key(id: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[id; 32]).expect("a key")
 }
 
-fn token(key_id: u8, expires_in: i64) -> String {
+pub fn token(key_id: u8, expires_in: i64) -> String {
     let now = UNIX_EPOCH.elapsed().expect("a clock").as_secs();
     let exp = now.saturating_add_signed(expires_in);
     let header = json!({"alg": "EdDSA", "kid": key_id.to_string()});
@@ -154,7 +154,7 @@ fn token(key_id: u8, expires_in: i64) -> String {
 }
 
 /// Serves the key with the id in `published`, or an error while there is none. Returns the URL.
-async fn provider(published: watch::Receiver<Option<u8>>) -> String {
+pub async fn provider(published: watch::Receiver<Option<u8>>) -> String {
     let keys = move || {
         let id = (*published.borrow()).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
         let x = BASE64.encode(signing_key(id).public_key());

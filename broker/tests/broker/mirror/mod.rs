@@ -3,7 +3,7 @@
 mod completeness;
 mod copying;
 mod failures;
-mod fixture;
+pub mod fixture;
 #[cfg(feature = "tiered")]
 mod gaps;
 mod lifecycle;

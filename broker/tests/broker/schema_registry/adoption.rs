@@ -1,0 +1,150 @@
+//! A cluster on whose `_schemas` another registry runs.
+
+use super::client::*;
+use crate::common::partition::write;
+use crate::common::requests::{ask, fresh_batch, now_ms, produce, produced};
+use crate::common::{Broker, until_seen};
+use bytes::Bytes;
+use logd_proto::messages::DeleteTopicsRequest;
+use logd_proto::record_batch::BatchBuilder;
+use logd_proto::{ErrorCode, message};
+use serde_json::{Value, json};
+
+fn batch(key: Value, value: Value) -> Bytes {
+    let mut batch = BatchBuilder::with_buffer(Vec::new());
+    let value = (!value.is_null()).then(|| value.to_string().into_bytes());
+    batch
+        .push(
+            now_ms(),
+            Some(key.to_string().as_bytes()),
+            value.as_deref(),
+            &[],
+        )
+        .expect("a record");
+    batch.build().expect("a batch")
+}
+
+fn first_version(subject: &str, value: Value) -> Bytes {
+    batch(
+        json!({"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1}),
+        value,
+    )
+}
+
+/// Whether it adopted the topic, and the kinds of its findings.
+async fn adopt(registry: &Registry, query: &str) -> (bool, String) {
+    let report = registry
+        .until_answered(&format!("POST /logd/adopt?{query}"), &json!({}))
+        .await;
+    let findings = report["findings"]
+        .as_array()
+        .unwrap_or_else(|| panic!("{report}"));
+    let mut kinds: Vec<_> = findings
+        .iter()
+        .filter_map(|finding| finding["kind"].as_str())
+        .collect();
+    kinds.sort_unstable();
+    kinds.dedup();
+    (report["adopted"] == true, kinds.join(" "))
+}
+
+#[tokio::test]
+async fn another_registry_keeps_its_topic_until_that_is_adopted_with_its_ids() {
+    let mut brokers = Broker::cluster(3).start().await;
+    let (mut with_port, registry) = (brokers.pop().unwrap(), Registry::on_free_port());
+    with_port.kill();
+    let leader = &brokers[0];
+    until_seen("two brokers", || leader.brokers(), |all| all.len() == 2).await;
+    leader
+        .create_with(TOPIC, &[&[1]], &[("cleanup.policy", "compact")])
+        .await;
+    with_port.set(LISTEN, &registry.address);
+    with_port.restart();
+    until_seen(
+        "the topic",
+        || registry.call("GET /subjects"),
+        |response| code_of(response) == 50301,
+    )
+    .await;
+
+    let respelled = r#"{"type": "record", "name": "R", "fields": [{"type": "int", "name": "x"}]}"#;
+    write(
+        leader,
+        TOPIC,
+        [
+            batch(json!({"keytype": "NOOP", "magic": 0}), Value::Null),
+            first_version("a", json!({"id": 40, "schema": respelled})),
+            first_version("same", with(record(&["x"]), "id", json!(40))),
+            first_version("odd", json!({"id": 41, "schema": "no schema"})),
+            first_version(":.prod:a", json!({"id": 40, "schema": "\"long\""})),
+            first_version("rival", json!({"id": 40, "schema": "\"int\""})),
+            first_version("broken", json!([])),
+        ],
+    )
+    .await;
+    let all = "conflicting_id context corrupt_record unparsable_schema writable";
+    assert_eq!(
+        adopt(&registry, "execute=true&force=true").await,
+        (false, all.into())
+    );
+    let read_only = batch(
+        json!({"keytype": "MODE", "subject": null, "magic": 0}),
+        json!({"mode": "READONLY"}),
+    );
+    write(
+        leader,
+        TOPIC,
+        [
+            first_version("rival", Value::Null),
+            first_version("broken", Value::Null),
+            read_only,
+        ],
+    )
+    .await;
+    for (query, adopts) in [
+        ("force=true", false),
+        ("execute=true", false),
+        ("execute=true&force=true", true),
+    ] {
+        assert_eq!(
+            adopt(&registry, query).await,
+            (adopts, "context unparsable_schema".into())
+        );
+    }
+
+    let mut socket = leader.connect().await;
+    let refused = produced(
+        &mut socket,
+        &produce(TOPIC, -1, 30_000, vec![fresh_batch()]),
+    )
+    .await;
+    let deletion = message!(DeleteTopicsRequest {
+        topic_names: vec![TOPIC.into()],
+        timeout_ms: 30_000
+    });
+    let kept = ask(&mut socket, &deletion, 5).await.responses;
+    assert_eq!(
+        [refused[0].error_code, kept[0].error_code],
+        [ErrorCode::InvalidTopic.code(); 2]
+    );
+
+    assert_eq!(registry.register("a", &record(&["x"])).await, 40);
+    assert_eq!(
+        registry
+            .register("odd", &json!({"schema": "no schema"}))
+            .await,
+        41
+    );
+    assert_eq!(
+        registry.call("GET /schemas/ids/40").await["schema"],
+        respelled
+    );
+    registry.put("/mode", json!({"mode": "READWRITE"})).await;
+    assert_eq!(
+        registry
+            .code("POST /subjects/odd/versions", &record(&[]))
+            .await,
+        40901
+    );
+    assert_eq!(registry.register("a", &record(&["x", "y?"])).await, 10_042);
+}

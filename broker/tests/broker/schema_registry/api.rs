@@ -1,0 +1,278 @@
+//! The API's results and error codes, on one broker.
+
+use super::client::*;
+use serde_json::{Value, json};
+
+const REGISTER: &str = "POST /subjects/a/versions";
+
+#[tokio::test]
+async fn versions_are_registered_listed_and_deleted_and_no_id_returns() {
+    let (mut broker, registry) = Registry::start();
+    registry
+        .expect(&[
+            ("GET /subjects", "[]"),
+            ("GET /schemas/ids/1", "40403"),
+            ("DELETE /subjects/a", "40401"),
+            ("GET /config", r#"{"compatibilityLevel":"BACKWARD"}"#),
+        ])
+        .await;
+    assert!(
+        broker.describe(TOPIC).await.is_empty(),
+        "only a change creates the topic"
+    );
+
+    let (first, second) = (record(&["x"]), record(&["x", "y?"]));
+    let respelled = json!({"schema": r#"{ "type": "record", "name": "R", "fields": [{"type": "int", "name": "x"}] }"#});
+    for (subject, schema, id) in [
+        ("a", &first, 1),
+        ("a", &second, 2),
+        ("a", &respelled, 1),
+        ("b%2Fc", &respelled, 1),
+    ] {
+        assert_eq!(registry.register(subject, schema).await, id);
+    }
+    let found = registry.send("POST /subjects/a", &second).await;
+    assert_eq!(
+        found,
+        registry.call("GET /subjects/a/versions/latest").await
+    );
+    let by_guid = registry
+        .call(&format!(
+            "GET /schemas/guids/{}",
+            found["guid"].as_str().unwrap()
+        ))
+        .await;
+    assert_eq!(by_guid, registry.call("GET /schemas/ids/2").await);
+    assert_eq!(
+        registry.call("GET /schemas?latestOnly=true&limit=1").await,
+        json!([found])
+    );
+    registry
+        .expect(&[
+            ("GET /subjects", r#"["a","b/c"]"#),
+            ("GET /subjects?subjectPrefix=b", r#"["b/c"]"#),
+            ("GET /subjects?offset=1&limit=-1", r#"["b/c"]"#),
+            ("GET /schemas/ids/1/subjects", r#"["a","b/c"]"#),
+            (
+                "GET /schemas/ids/2/versions",
+                r#"[{"subject":"a","version":2}]"#,
+            ),
+            ("GET /schemas/ids/1?subject=:.prod:a", "42208"),
+            ("GET /subjects/a/versions/3", "40402"),
+            ("DELETE /subjects/a/versions/2?permanent=true", "40407"),
+            ("DELETE /subjects/a/versions/latest", "2"),
+            ("DELETE /subjects/a/versions/2", "40406"),
+            ("GET /subjects/a/versions", "[1]"),
+            ("GET /subjects/a/versions?deleted=True", "[1,2]"),
+            ("GET /subjects?deletedOnly=true", "[]"),
+            ("DELETE /subjects/a?permanent=true", "40405"),
+            ("DELETE /subjects/a", "[1]"),
+            ("DELETE /subjects/a", "40404"),
+            ("GET /subjects/a/versions", "40401"),
+            ("GET /subjects?deletedOnly=true", r#"["a"]"#),
+        ])
+        .await;
+    broker.kill_and_restart();
+    assert_eq!(
+        registry
+            .until_answered("POST /subjects/a?deleted=true", &second)
+            .await["version"],
+        2
+    );
+    assert_eq!(
+        registry.call("GET /schemas/ids/2/schema").await["name"],
+        "R"
+    );
+    registry
+        .expect(&[
+            ("DELETE /subjects/a?permanent=true", "[1,2]"),
+            ("GET /schemas/ids/2", "40403"),
+        ])
+        .await;
+    assert_eq!(registry.register("a", &record(&["z"])).await, 3);
+    assert_eq!(broker.metric("logd_schema_registry_versions"), 2.0);
+}
+
+#[tokio::test]
+async fn levels_and_modes_decide_what_is_accepted() {
+    let (_broker, registry) = Registry::start();
+    registry.register("a", &record(&["x"])).await;
+    registry.register("a", &record(&["x?", "y?"])).await;
+    let candidates = [record(&["x", "y"]), record(&["y?"]), record(&["x", "z"])];
+    for (level, expected) in [
+        ("NONE", [true, true, true]),
+        ("BACKWARD", [true, true, false]),
+        ("BACKWARD_TRANSITIVE", [false, true, false]),
+        ("FORWARD", [true, true, true]),
+        ("FORWARD_TRANSITIVE", [true, false, true]),
+        ("FULL", [true, true, false]),
+        ("FULL_TRANSITIVE", [false, false, false]),
+    ] {
+        registry
+            .put("/config/a", json!({"compatibility": level}))
+            .await;
+        for (schema, is_compatible) in candidates.iter().zip(expected) {
+            let checked = registry
+                .send(
+                    "POST /compatibility/subjects/a/versions?verbose=true",
+                    schema,
+                )
+                .await;
+            assert_eq!(checked["is_compatible"], is_compatible, "{level}: {schema}");
+            assert_eq!(checked["messages"] == json!([]), is_compatible);
+            assert!(is_compatible || registry.code(REGISTER, schema).await == 40901);
+        }
+    }
+    registry
+        .expect(&[
+            (
+                "DELETE /config/a",
+                r#"{"compatibilityLevel":"FULL_TRANSITIVE"}"#,
+            ),
+            ("GET /config/a", "40408"),
+            ("GET /mode/a", "40409"),
+            (
+                "GET /mode/a?defaultToGlobal=true",
+                r#"{"mode":"READWRITE"}"#,
+            ),
+        ])
+        .await;
+
+    let imported = json!({"schema": " \"int\" ", "id": 500, "version": 7});
+    for (line, body, code) in [
+        ("POST /subjects/b/versions", imported.clone(), 42205),
+        ("PUT /mode", json!({"mode": "READONLY"}), 200),
+        (REGISTER, record(&["x"]), 200),
+        (REGISTER, record(&["z?"]), 42205),
+        ("PUT /config/a", json!({"compatibility": "NONE"}), 42205),
+        ("PUT /mode/a", json!({"mode": "IMPORT"}), 42205),
+        ("PUT /mode/a?force=true", json!({"mode": "IMPORT"}), 200),
+        (REGISTER, record(&["z?"]), 42205),
+        (REGISTER, with(imported.clone(), "id", json!(1)), 42205),
+        (REGISTER, with(imported.clone(), "version", json!(1)), 42205),
+        (REGISTER, imported.clone(), 200),
+        (REGISTER, imported.clone(), 200),
+        ("PUT /mode", json!({"mode": "READWRITE"}), 200),
+    ] {
+        assert_eq!(registry.code(line, &body).await, code, "{line} {body}");
+    }
+    assert_eq!(
+        registry.call("GET /subjects/a/versions/7").await["schema"],
+        imported["schema"]
+    );
+    assert_eq!(registry.register("b", &record(&["z"])).await, 501);
+}
+
+#[tokio::test]
+async fn references_and_rules_stay_with_their_schemas() {
+    let (_broker, registry) = Registry::start();
+    let protobuf = |text: &str| json!({"schemaType": "PROTOBUF", "schema": format!("syntax = \"proto3\"; {text}")});
+    let order = protobuf("import \"item.proto\"; message Order { Item item = 1; }");
+    let order = with(
+        order,
+        "references",
+        json!([{"name": "item.proto", "subject": "item", "version": -1}]),
+    );
+    assert_eq!(registry.code(REGISTER, &order).await, 42201);
+    registry
+        .register("item", &protobuf("message Item { int32 id = 1; }"))
+        .await;
+    assert_eq!(registry.register("a", &order).await, 2);
+    let descriptor = registry.call("GET /schemas/ids/2?format=serialized").await;
+    assert!(!descriptor["schema"].as_str().unwrap().contains("message"));
+    assert_eq!(descriptor["references"][0]["version"], 1);
+    assert_eq!(registry.register("a", &descriptor).await, 2);
+    registry
+        .expect(&[
+            ("GET /subjects/item/versions/1/referencedby", "[2]"),
+            ("DELETE /subjects/item", "42206"),
+            ("DELETE /subjects/a", "[1]"),
+            ("DELETE /subjects/item", "[1]"),
+            ("DELETE /subjects/item?permanent=true", "42206"),
+        ])
+        .await;
+    assert_eq!(
+        registry.code(REGISTER, &descriptor).await,
+        42201,
+        "its reference is deleted"
+    );
+
+    let rules = json!({"domainRules": [{"name": "hide", "kind": "TRANSFORM", "mode": "WRITEREAD", "type": "ENCRYPT"}]});
+    let id = registry
+        .register("b", &with(record(&["x"]), "ruleSet", rules.clone()))
+        .await;
+    assert_eq!(registry.register("b", &record(&["x"])).await, id);
+    registry
+        .register("b", &json!({"metadata": {"properties": {"major": "2"}}}))
+        .await;
+    registry.register("b", &record(&["x", "y?"])).await;
+    let latest = registry
+        .call("GET /subjects/b/metadata?key=major&value=2")
+        .await;
+    assert_eq!(
+        (&latest["version"], &latest["ruleSet"]),
+        (&json!(3), &rules)
+    );
+    registry
+        .expect(&[("GET /subjects/b/metadata?key=major&value=3", "40403")])
+        .await;
+}
+
+#[tokio::test]
+async fn bad_requests_get_the_apis_errors_and_store_nothing() {
+    let (_broker, mut registry) = Registry::start();
+    let documented = |bytes: usize| json!({"schema": json!({"type": "fixed", "name": "F", "size": 1, "doc": "x".repeat(bytes)}).to_string()});
+    for (line, body, code) in [
+        (REGISTER, Value::Null, 400),
+        (REGISTER, json!({}), 42201),
+        (REGISTER, json!({"schema": {"type": "int"}}), 42201),
+        (REGISTER, json!({"schema": "[".repeat(50_000)}), 42201),
+        (
+            REGISTER,
+            json!({"schema": "{}", "schemaType": "XML"}),
+            42201,
+        ),
+        (
+            REGISTER,
+            json!({"schema": r#"{"$ref": "other.json"}"#, "schemaType": "JSON"}),
+            42201,
+        ),
+        (
+            REGISTER,
+            with(record(&[]), "references", json!([{}])),
+            42201,
+        ),
+        (REGISTER, with(record(&[]), "id", json!(1u64 << 40)), 400),
+        (REGISTER, documented(1 << 20), 42209),
+        (REGISTER, documented(2 << 20), 42209),
+        ("PUT /config", json!({"compatibilityLevel": "NONE"}), 42203),
+        (
+            "PUT /config",
+            json!({"compatibility": "NONE", "alias": "b"}),
+            42205,
+        ),
+        ("PUT /mode", json!({"mode": 1}), 42204),
+        (
+            "POST /compatibility/subjects/a/versions/1",
+            record(&[]),
+            40402,
+        ),
+    ] {
+        assert_eq!(
+            registry.code(line, &body).await,
+            code,
+            "{line} {:.100}",
+            body.to_string()
+        );
+    }
+    assert_eq!(
+        code_of(&registry.send_text(REGISTER, "[".repeat(50_000)).await),
+        400
+    );
+    assert_eq!(registry.register("a", &documented(1_000_000)).await, 1);
+    registry.headers = vec![
+        ("origin", "http://localhost".into()),
+        ("content-type", "text/plain; json".into()),
+    ];
+    assert_eq!(registry.code(REGISTER, &record(&[])).await, 415);
+}
