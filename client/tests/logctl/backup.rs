@@ -113,6 +113,23 @@ fn a_topic_is_backed_up_restored_and_verified() {
 }
 
 #[test]
+fn the_verification_of_a_topic_covers_the_schemas() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let broker = broker_at(&folder, &[("schema_registry.listen", "127.0.0.1:0")]);
+    run(&broker, "topic create orders -c logd.backup.enable=true").code(0);
+    let file = folder.path().join("order.avsc");
+    fs::write(&file, r#""string""#).expect("a file");
+    let register = format!("schema register orders-value {}", file.display());
+    run(&broker, &register).code(0);
+    run(&broker, "backup verify orders").code(0);
+    let schemas = data_object(folder.path()).expect("only the schemas have records");
+    fs::write(schemas, "truncated").expect("a file");
+    run(&broker, "backup verify orders")
+        .code(6)
+        .says("_schemas, partition 0");
+}
+
+#[test]
 fn two_leading_underscores_do_not_make_a_topic_internal() {
     let (_folder, broker) = backed_up_broker();
     run(&broker, "topic create __connect-offsets").code(0);

@@ -24,6 +24,8 @@ use crate::retry::{STALL_TIMEOUT, StepRetry};
 
 const STATUS_PAUSE: Duration = Duration::from_millis(500);
 
+const SCHEMAS_TOPIC: &str = "_schemas";
+
 #[derive(Debug, Default, Serialize)]
 struct VerifiedTopic {
     topic: String,
@@ -129,6 +131,49 @@ async fn verify_metadata(
         ]),
         response => Ok(response?.damaged),
     }
+}
+
+/// A topic's records may be unreadable without their schemas. Returns the problems of their backup, if they have one.
+async fn verify_schemas(
+    context: &Context,
+    operator: &mut Operator,
+    retry: StepRetry,
+) -> Result<Vec<String>, Failure> {
+    let topic = Some(SCHEMAS_TOPIC);
+    let status = match retry
+        .run(async || fetch_status(operator, topic).await)
+        .await
+    {
+        Err(refused) if refused.code == Some(Code::NotFound) => return Ok(Vec::new()),
+        status => status?,
+    };
+    if status
+        .partitions
+        .iter()
+        .all(|p| p.mode() == api::UploadMode::Stopped)
+    {
+        return Ok(Vec::new());
+    }
+    let mut found = bring_up_to_date(context, operator, topic, &status).await?;
+    let mut result = VerifiedTopic::default();
+    verify_topic(context, operator, retry, &status.partitions, &mut result).await?;
+    found.extend(
+        result
+            .damaged
+            .iter()
+            .map(|line| format!("{SCHEMAS_TOPIC}, {line}")),
+    );
+    if found.is_empty() {
+        found = remaining_problems(
+            operator,
+            retry,
+            topic,
+            &status,
+            context.timeout_or(STALL_TIMEOUT),
+        )
+        .await?;
+    }
+    Ok(found)
 }
 
 pub(super) async fn run(
@@ -287,8 +332,15 @@ async fn verify(
     if verification.topics.is_empty() && verification.problems.is_empty() {
         verification.problems = verify_metadata(context, operator).await?;
     }
+    let is_intact = verification.topics.iter().all(|t| t.damaged.is_empty());
+    let omits_schemas = topic.is_some_and(|topic| topic != SCHEMAS_TOPIC);
+    if outcome.is_ok() && verification.problems.is_empty() && is_intact && omits_schemas {
+        match Box::pin(verify_schemas(context, operator, retry)).await {
+            Ok(problems) => verification.problems = problems,
+            Err(failure) => outcome = Err(failure),
+        }
+    }
     if outcome.is_ok() && verification.problems.is_empty() {
-        let is_intact = verification.topics.iter().all(|t| t.damaged.is_empty());
         let wait = if is_intact {
             context.timeout_or(STALL_TIMEOUT)
         } else {
@@ -307,7 +359,7 @@ async fn verify(
         return Err(Failure::new(Exit::CheckFailed, message)
             .hint("`logctl backup status` shows all problems"));
     }
-    match verification.topics.iter().all(|t| t.damaged.is_empty()) {
+    match is_intact {
         true => Ok(Exit::Done),
         false => Ok(Exit::CheckFailed),
     }

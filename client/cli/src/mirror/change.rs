@@ -146,6 +146,17 @@ impl MirrorChangeReport<'_> {
 
     fn show(&self, context: &Context) -> Result<Exit, Failure> {
         context.out.show(self)?;
+        if self.topics.iter().any(|topic| topic.name == "_schemas") {
+            const ADVICE: &str =
+                "logd's schema registry serves _schemas after `logctl schema adopt`";
+            match self.request.action() {
+                Action::Promote => context.out.note(ADVICE),
+                Action::Failover => context.out.warn(&format!(
+                    "the newest schemas may be lost; {ADVICE}, and skips their IDs"
+                )),
+                _ => {}
+            }
+        }
         let link = &self.request.link;
         context.out.note(&match self.request.action() {
             Action::Delete if self.request.topics.is_empty() => format!("deleted link {link}"),
