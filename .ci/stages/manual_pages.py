@@ -411,6 +411,11 @@ def s3(shell: Shell) -> None:
 
 
 @scenario
+def schema_registry(_shell: Shell) -> None:
+    """The page starts its own cluster."""
+
+
+@scenario
 def security(shell: Shell) -> None:
     broker = secured_broker(shell)
     shell.run("export LOGCTL_TLS=pki/admin")
