@@ -6,13 +6,12 @@
 //!
 //! Not here: what operators ask ([`crate::operator`]).
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use logctl_common::access::Access;
 use logctl_common::args;
 use logctl_common::context::Context;
+use logctl_common::endpoints::{broker_configs, from_here};
 use logctl_common::failure::Failure;
 use logctl_common::output::Out;
 use logd_client_core::{Client as Kafka, RetryPolicy, Tls};
@@ -24,9 +23,6 @@ use crate::operator::knock;
 
 /// The setting with which a broker says where it answers operators.
 const SETTING: &str = "logd.operators.address";
-
-/// How long [`broker_configs`] waits for the other brokers after one has reported a value.
-const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
 
 /// Whom to ask for addresses.
 #[derive(Debug)]
@@ -142,67 +138,8 @@ async fn address_of(
     Ok(told.and_then(|setting| setting.value))
 }
 
-/// The non-empty values of a config on the brokers that answer, each with that broker's Kafka address.
-///
-/// # Errors
-/// If no broker has a value and one could not be asked.
-pub async fn broker_configs(kafka: &Kafka, name: &str) -> Result<Vec<(String, String)>, Failure> {
-    let admin = &kafka.admin();
-    let brokers = admin.describe_cluster().await?.brokers;
-    let mut questions: FuturesUnordered<_> = brokers
-        .iter()
-        .map(|broker| async move { (broker, admin.broker_setting(broker.id, name).await) })
-        .collect();
-    let (mut values, mut failure) = (Vec::new(), None);
-    loop {
-        let answer = match values.is_empty() {
-            true => questions.next().await,
-            false => tokio::time::timeout(STRAGGLER_WAIT, questions.next())
-                .await
-                .unwrap_or(None),
-        };
-        match answer {
-            Some((broker, Ok(config))) => {
-                let value = config.and_then(|config| config.value);
-                let value = value.filter(|value| !value.is_empty());
-                values.extend(value.map(|value| (value, broker.addr.to_string())));
-            }
-            Some((_, Err(error))) => failure = Some(Failure::from(error)),
-            None => break,
-        }
-    }
-    match failure {
-        Some(failure) if values.is_empty() => Err(failure),
-        _ => Ok(values),
-    }
-}
-
-/// A broker that listens on all addresses of its machine, and was not told which of them others use, names none: then
-/// its clients' one is right.
-pub fn from_here(told: &str, clients: &str) -> String {
-    let everywhere = told.parse::<SocketAddr>().ok();
-    let everywhere = everywhere.filter(|address| address.ip().is_unspecified());
-    match (everywhere, clients.rsplit_once(':')) {
-        (Some(address), Some((host, _))) => format!("{host}:{}", address.port()),
-        _ => told.to_owned(),
-    }
-}
-
 fn nobody(errors: Vec<ConnectError>) -> Failure {
     let hint = "logctl uses the address that each broker advertises (rpc.advertise); pass --rpc or set LOGCTL_RPC if this \
                 machine needs another one, or run `logctl doctor`";
     connect_error::combine(errors, hint)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_address_that_means_all_is_replaced_by_one_that_clients_use() {
-        assert_eq!(from_here("0.0.0.0:9645", "kafka-1:9092"), "kafka-1:9645");
-        assert_eq!(from_here("[::]:9645", "[::1]:9092"), "[::1]:9645");
-        assert_eq!(from_here("10.0.0.1:9645", "kafka-1:9092"), "10.0.0.1:9645");
-        assert_eq!(from_here("logd-1:9645", "kafka-1:9092"), "logd-1:9645");
-    }
 }

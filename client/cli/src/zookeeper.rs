@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use logctl_common::context::Context;
+use logctl_common::endpoints;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::{args, password};
 use logd_client_core::coordination::{Error, ErrorKind, Session, SessionBuilder};
-
-use crate::discovery;
 
 /// The config in which a broker reports the address of its ZooKeeper listener.
 const ADDRESS_CONFIG: &str = "logd.zookeeper.address";
@@ -69,7 +68,7 @@ pub fn with_digest(
 /// Collects the addresses of all brokers that answer, so that a session can move when its broker fails.
 async fn discover(context: &Context) -> Result<Vec<String>, Failure> {
     let client = context.connect().await?;
-    let reported = discovery::broker_configs(&client, ADDRESS_CONFIG).await;
+    let reported = endpoints::broker_configs(&client, ADDRESS_CONFIG).await;
     let reported = reported.map_err(|failure| {
         failure.hint("pass --zookeeper HOST:PORT to skip the discovery of the port")
     })?;
@@ -79,7 +78,7 @@ async fn discover(context: &Context) -> Result<Vec<String>, Failure> {
              --zookeeper HOST:PORT selects another server",
         ));
     }
-    let reachable = |(address, kafka): &(String, String)| discovery::from_here(address, kafka);
+    let reachable = |(address, kafka): &(String, String)| endpoints::from_here(address, kafka);
     Ok(reported.iter().map(reachable).collect())
 }
 

@@ -58,7 +58,7 @@ pub struct Options {
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     pub tls: Option<Tls>,
-    login: Option<Login>,
+    pub(crate) login: Option<Login>,
     /// Whether a password may be sent without TLS.
     pub allows_cleartext: bool,
 }

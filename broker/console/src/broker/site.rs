@@ -102,9 +102,10 @@ fn schema_registry(config: &ConsoleConfig) -> Result<Option<Registry>, String> {
         };
     };
     let registry = Registry::new(RegistrySettings {
-        url,
+        urls: vec![url],
         credentials,
         tls: config.schema_registry_tls.clone(),
+        default_tls: None,
         allow_cleartext: false,
         timeout: SCHEMA_TIMEOUT,
     });

@@ -8,14 +8,13 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::password;
+use logctl_common::{endpoints, password};
 use logd_client_core::Tls;
 use rusty_s3::Credentials;
 use url::Url;
 
 use super::client::S3Client;
 use super::location;
-use crate::discovery;
 
 /// The config in which a broker reports the URL of its S3 listener.
 const ENDPOINT_CONFIG: &str = "logd.s3.endpoint";
@@ -134,7 +133,7 @@ fn tls(context: &Context) -> Result<Tls, Failure> {
 /// Collects the endpoints of all brokers that answer, so that a transfer survives the loss of one.
 async fn discover(context: &Context) -> Result<Vec<String>, Failure> {
     let reported =
-        async { discovery::broker_configs(&context.connect().await?, ENDPOINT_CONFIG).await };
+        async { endpoints::broker_configs(&context.connect().await?, ENDPOINT_CONFIG).await };
     let reported = reported.await.map_err(|failure| {
         failure.hint("check --brokers and its credentials, or pass --endpoint URL to skip the discovery of the S3 port")
     })?;
@@ -142,9 +141,6 @@ async fn discover(context: &Context) -> Result<Vec<String>, Failure> {
         return Err(Failure::new(Exit::Failed, "no broker has an S3 listener")
             .hint("set s3.listen and s3.key_file on the brokers, or run `logctl dev up --s3`"));
     }
-    let reachable = |(url, kafka): (String, String)| match url.split_once("://") {
-        Some((scheme, address)) => format!("{scheme}://{}", discovery::from_here(address, &kafka)),
-        None => url,
-    };
+    let reachable = |(url, kafka): (String, String)| endpoints::url_from_here(&url, &kafka);
     Ok(reported.into_iter().map(reachable).collect())
 }

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use logctl_common::context::Context;
 use logctl_common::failure::Failure;
 use logctl_common::output::Out;
+use logctl_common::registry::failure;
 use logd_client_core::ConsumedRecord;
 use logd_schemas::{Decoded, Decoder, Error, Format, Registry, Schema};
 
-use crate::schemas::{SchemaOptions, failure};
+use crate::schemas::SchemaOptions;
 
 /// Every record of a topic can fail alike.
 const WARNINGS_MAX: u64 = 10;
@@ -46,7 +47,10 @@ pub struct Decoding {
 
 impl Decoding {
     /// `None` if the options name no schema.
-    pub fn new(context: &Context, options: &SchemaOptions) -> Result<Option<Decoding>, Failure> {
+    pub async fn new(
+        context: &Context,
+        options: &SchemaOptions,
+    ) -> Result<Option<Decoding>, Failure> {
         let SchemaOptions {
             key_schema,
             value_schema,
@@ -55,7 +59,7 @@ impl Decoding {
             ..
         } = options;
         let decoding = Decoding {
-            registry: options.registry(context)?,
+            registry: options.registry(context).await?,
             key_file: from_file("key", key_schema.as_deref(), key_message.as_deref())?,
             value_file: from_file("value", value_schema.as_deref(), value_message.as_deref())?,
             failures: 0,

@@ -40,7 +40,7 @@ enum How {
 
 impl Look {
     /// As the user wants it. `raw` trusts the records also on a terminal.
-    pub(crate) fn new(
+    pub(crate) async fn new(
         context: &Context,
         template: Template,
         raw: bool,
@@ -54,7 +54,7 @@ impl Look {
         Ok(Look {
             how,
             is_terminal: !raw && io::stdout().is_terminal(),
-            decoding: Decoding::new(context, schemas)?,
+            decoding: Decoding::new(context, schemas).await?,
             out: context.out,
             text: Vec::new(),
             buffered: 0,

@@ -114,7 +114,8 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
         options.format.clone(),
         options.raw,
         &options.schemas,
-    )?;
+    )
+    .await?;
     let client = context.connect().await?;
     let topics = topics(&client, &options.topics).await?;
     if let Some(group) = &options.share_group {

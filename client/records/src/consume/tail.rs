@@ -72,7 +72,7 @@ fn format(text: &str) -> Result<Template, String> {
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
-    let look = Look::new(context, options.format, options.raw, &options.schemas)?;
+    let look = Look::new(context, options.format, options.raw, &options.schemas).await?;
     let client = context.connect().await?;
     let topics = topics(&client, &options.topics).await?;
     let mut partitions = source::wanted(&topics, &options.partitions)?;

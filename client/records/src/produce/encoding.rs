@@ -7,11 +7,12 @@ use bytes::Bytes;
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
+use logctl_common::registry::failure;
 use logd_schemas::limits::VALIDATION_TIME_MAX;
 use logd_schemas::{Encoder, Format, Registry, Schema};
 use serde::de::IgnoredAny;
 
-use crate::schemas::{HEADING, SchemaOptions, failure};
+use crate::schemas::{HEADING, SchemaOptions};
 
 const SKIP_VALIDATION: &str = "--no-schema-validation skips the validation";
 
@@ -92,7 +93,7 @@ impl Encoders {
     ) -> Result<Encoders, Failure> {
         let (topic, is_tombstone) = (records.topic, records.is_tombstone);
         let schemas = &options.schemas;
-        let registry = schemas.registry(context)?;
+        let registry = schemas.registry(context).await?;
         let key = Part {
             name: "key",
             file: schemas.key_schema.as_deref(),

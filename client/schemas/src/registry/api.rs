@@ -1,37 +1,13 @@
-//! The two requests of Confluent's REST API that read a schema. They go only to the configured URL: no redirect is
-//! followed, and a reference is always a subject of the same registry.
+//! The two requests of Confluent's REST API that read a schema. A reference is always a subject of the same registry.
 
 use std::fmt;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use logd_client_core::Tls;
-use logd_client_tools::properties::http::{self, HttpError, SendError, StatusCode};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use url::{Host, Url};
 
-use super::credentials::{Authorization, Credentials};
+use super::transport::{RegistryResponse, RegistrySource, escape_subject, refused, unreachable};
 use crate::error::{Error, one_line};
-use crate::limits::SCHEMA_BYTES_MAX;
 use crate::schema::{Format, Schema};
-
-/// A response has the schema as a JSON string, with escapes.
-const RESPONSE_MIB_MAX: usize = 2 * (SCHEMA_BYTES_MAX >> 20);
-
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
-
-#[derive(Clone, Debug)]
-pub struct RegistrySettings {
-    pub url: String,
-    pub credentials: Option<Credentials>,
-    /// A file of CA certificates, or a directory that also has a client certificate. `None`: the system's CAs.
-    pub tls: Option<PathBuf>,
-    /// Whether credentials may go to an `http` URL beyond loopback.
-    pub allow_cleartext: bool,
-    /// For one schema with its references, including retries.
-    pub timeout: Duration,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Resource {
@@ -60,18 +36,15 @@ impl Resource {
     fn path(&self) -> String {
         match self {
             Resource::Id { id, subject } => match subject {
-                Some(subject) => format!(
-                    "schemas/ids/{id}?subject={}",
-                    utf8_percent_encode(subject, ESCAPED)
-                ),
-                None => format!("schemas/ids/{id}"),
+                Some(subject) => format!("/schemas/ids/{id}?subject={}", escape_subject(subject)),
+                None => format!("/schemas/ids/{id}"),
             },
             Resource::Version { subject, version } => {
-                let subject = utf8_percent_encode(subject, ESCAPED);
+                let subject = escape_subject(subject);
                 match version {
                     // Old records can refer to a version that has been soft-deleted.
-                    Some(version) => format!("subjects/{subject}/versions/{version}?deleted=true"),
-                    None => format!("subjects/{subject}/versions/latest"),
+                    Some(version) => format!("/subjects/{subject}/versions/{version}?deleted=true"),
+                    None => format!("/subjects/{subject}/versions/latest"),
                 }
             }
         }
@@ -159,151 +132,54 @@ impl Document {
     }
 }
 
-#[derive(Deserialize)]
-struct ErrorResponse {
-    error_code: u32,
-}
-
-pub(super) struct Api {
-    url: Url,
-    tls: Option<Tls>,
-    authorization: Option<Authorization>,
-    timeout: Duration,
-}
+pub(super) struct Api(pub Box<dyn RegistrySource>);
 
 impl Api {
-    pub fn new(settings: RegistrySettings) -> Result<Api, Error> {
-        let refused = |why: String| Error::Refused(one_line(why));
-        // The URL is not quoted, because it may contain a password.
-        let url = checked_url(&settings)
-            .map_err(|why| refused(format!("invalid schema registry URL: {why}")))?;
-        let tls = match &settings.tls {
-            Some(path) => Some(Tls::read(path)),
-            None => (url.scheme() == "https").then(Tls::from_system_roots),
-        };
-        let tls = tls
-            .transpose()
-            .map_err(|error| refused(format!("TLS for the schema registry: {error}")))?;
-        let authorization = settings.credentials.as_ref().map(Authorization::load);
-        let authorization = authorization.transpose().map_err(refused)?;
-        Ok(Api {
-            url,
-            tls,
-            authorization,
-            timeout: settings.timeout,
-        })
-    }
-
     pub async fn get(&self, resource: &Resource) -> Result<Document, Error> {
-        let base = self.url.path().trim_end_matches('/');
-        let target = format!("{base}/{}", resource.path());
-        let accepted = "application/vnd.schemaregistry.v1+json, application/json";
-        let mut headers = vec![("accept", accepted.to_owned())];
-        if let Some(authorization) = &self.authorization {
-            // A token file can be empty while it is being replaced, so the request is retried.
-            let header = authorization.header().await;
-            headers.push((
-                "authorization",
-                header.map_err(|why| self.unreachable(why))?,
-            ));
-        }
-        let request = http::Request {
-            target: &target,
-            headers: &headers,
-            ..http::request(&self.url, self.timeout)
-        };
-        let sent = http::send(&self.url, self.tls.as_ref(), request).await;
-        let mut response = sent.map_err(|error| match error {
-            SendError::Http(HttpError::Transport(why)) => self.unreachable(why),
-            SendError::Http(HttpError::Invalid(why)) => {
-                self.refused(format!("{why}; check whether it expects https://"))
-            }
-            SendError::Tls(error) => self.refused(error),
+        let response = self.0.get(&resource.path()).await;
+        let response = response.map_err(|error| match error {
+            Error::Invalid(why) => Error::invalid(format!("cannot use {resource}: {why}")),
+            error => error,
         })?;
-        let body = response.bytes(RESPONSE_MIB_MAX).await;
-        let body = body.map_err(|error| match error {
-            HttpError::Transport(why) => self.unreachable(why),
-            HttpError::Invalid(why) => Error::invalid(format!("cannot use {resource}: {why}")),
-        })?;
-        if response.status != StatusCode::OK {
-            return Err(self.failure(resource, response.status, &body));
+        if response.status != 200 {
+            return Err(self.failure(resource, &response));
         }
-        let document = serde_json::from_slice(&body).map_err(|_| self.not_a_registry())?;
+        let document = serde_json::from_slice(&response.body).map_err(|_| self.not_a_registry())?;
         Ok(Document {
-            bytes: body.len(),
+            bytes: response.body.len(),
             ..document
         })
     }
 
-    /// Does not quote the body, in which a proxy may repeat the request's headers.
-    fn failure(&self, resource: &Resource, status: StatusCode, body: &[u8]) -> Error {
-        let code = serde_json::from_slice(body).map(|body: ErrorResponse| body.error_code);
+    fn failure(&self, resource: &Resource, response: &RegistryResponse) -> Error {
+        let (status, code) = (
+            response.status,
+            response.error().map(|error| error.error_code),
+        );
         match status.as_u16() {
             // Unknown subject, version or schema. A wrong path gets 404 without such a code.
-            404 if matches!(code, Ok(40401..=40403)) => {
+            404 if matches!(code, Some(40401..=40403)) => {
                 Error::NotFound(one_line(format!("the registry has no {resource}")))
             }
-            401 if matches!(self.authorization, Some(Authorization::Bearer(_))) => self.refused(
-                format!("HTTP {status}; check the token, which may have expired"),
-            ),
-            401 => self.refused(format!("HTTP {status}; check the user name and password")),
             403 => Error::Forbidden(one_line(format!(
                 "this user may not read {resource} in the registry (HTTP {status})"
             ))),
-            408 | 429 | 500.. => self.unreachable(format!("HTTP {status}")),
-            300..=399 => self.refused(format!(
-                "HTTP {status}; redirects are not followed, so use the final URL"
-            )),
-            _ => self.refused(format!("HTTP {status} for {resource}; check the URL")),
+            _ => refused(
+                self.url(),
+                format!("HTTP {status} for {resource}; check the URL"),
+            ),
         }
     }
 
     pub fn url(&self) -> &str {
-        self.url.as_str().trim_end_matches('/')
+        self.0.url()
     }
 
     pub fn timed_out(&self, waited: Duration) -> Error {
-        self.unreachable(format!("no response within {waited:?}"))
+        unreachable(self.url(), format!("no response within {waited:?}"))
     }
 
     pub fn not_a_registry(&self) -> Error {
-        self.refused("its response is not a schema; check the URL")
-    }
-
-    fn unreachable(&self, why: impl fmt::Display) -> Error {
-        let message = format!("cannot reach the schema registry at {}: {why}", self.url());
-        Error::Unreachable(one_line(message))
-    }
-
-    fn refused(&self, why: impl fmt::Display) -> Error {
-        let message = format!("cannot use the schema registry at {}: {why}", self.url());
-        Error::Refused(one_line(message))
-    }
-}
-
-fn checked_url(settings: &RegistrySettings) -> Result<Url, String> {
-    if settings.url.contains('@') {
-        return Err("it contains credentials; give a user name and a password file instead".into());
-    }
-    if !settings.url.starts_with("http://") && !settings.url.starts_with("https://") {
-        return Err("it must start with https:// or http://".into());
-    }
-    if settings.url.contains([',', '?', '#']) {
-        return Err("expected one URL, without a query or a fragment".into());
-    }
-    let url = Url::parse(&settings.url).map_err(|error| error.to_string())?;
-    let is_loopback = match url.host() {
-        Some(Host::Ipv4(address)) => address.is_loopback(),
-        Some(Host::Ipv6(address)) => address.is_loopback(),
-        host => host == Some(Host::Domain("localhost")),
-    };
-    let exposes_credentials =
-        settings.credentials.is_some() && !is_loopback && !settings.allow_cleartext;
-    match url.scheme() {
-        "http" if settings.tls.is_some() => Err("certificates need https://".into()),
-        "http" if exposes_credentials => {
-            Err("http:// would send the password or token unencrypted; use https://".into())
-        }
-        _ => Ok(url),
+        refused(self.url(), "its response is not a schema; check the URL")
     }
 }

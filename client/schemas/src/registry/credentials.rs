@@ -1,9 +1,11 @@
 //! The `Authorization` header of requests to a registry.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use logd_client_core::Login;
 use logd_crypto::Secret;
 
 #[derive(Clone, Debug)]
@@ -14,6 +16,8 @@ pub enum Credentials {
     },
     /// Tokens expire, so the file is read for each request.
     Bearer { token_file: PathBuf },
+    /// The login of a Kafka client, for the registry of the same cluster.
+    Login(Login),
 }
 
 impl Credentials {
@@ -33,6 +37,7 @@ impl Credentials {
 pub(super) enum Authorization {
     Basic(Secret),
     Bearer(PathBuf),
+    Login(Login),
 }
 
 impl Authorization {
@@ -47,9 +52,10 @@ impl Authorization {
                 let password = password.map_err(|error| {
                     format!("password file {}: {error}", password_file.display())
                 })?;
-                let login = BASE64.encode(format!("{user}:{}", password.expose()));
-                Ok(Authorization::Basic(Secret::new(format!("Basic {login}"))))
+                let header = basic_header(user, password.expose().as_bytes());
+                Ok(Authorization::Basic(Secret::new(header)))
             }
+            Credentials::Login(login) => Ok(Authorization::Login(login.clone())),
             Credentials::Bearer { token_file } => {
                 bearer_header(token_file)?;
                 Ok(Authorization::Bearer(token_file.clone()))
@@ -57,9 +63,14 @@ impl Authorization {
         }
     }
 
-    pub async fn header(&self) -> Result<String, String> {
+    pub async fn header(&self, timeout: Duration) -> Result<String, String> {
         match self {
             Authorization::Basic(header) => Ok(header.expose().to_owned()),
+            Authorization::Login(login) => match login.http_credentials(timeout).await {
+                Ok((Some(user), password)) => Ok(basic_header(user, &password)),
+                Ok((None, token)) => Ok(format!("Bearer {}", String::from_utf8_lossy(&token))),
+                Err(error) => Err(error.to_string()),
+            },
             Authorization::Bearer(file) => {
                 let file = file.clone();
                 let read = tokio::task::spawn_blocking(move || bearer_header(&file));
@@ -67,6 +78,11 @@ impl Authorization {
             }
         }
     }
+}
+
+fn basic_header(user: &str, password: &[u8]) -> String {
+    let login = [user.as_bytes(), b":", password].concat();
+    format!("Basic {}", BASE64.encode(login))
 }
 
 /// The error does not quote the file.

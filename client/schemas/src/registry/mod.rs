@@ -3,6 +3,7 @@
 mod api;
 mod cache;
 mod credentials;
+mod transport;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,8 +20,11 @@ use crate::schema::{Format, Reference, Schema};
 use api::{Api, Document, Link, Resource};
 use cache::Cache;
 
-pub use api::RegistrySettings;
 pub use credentials::Credentials;
+pub use transport::{
+    HttpTransport, RegistryError, RegistryResponse, RegistrySettings, RegistrySource,
+    escape_subject,
+};
 
 /// How long an ID or a subject is known to be missing or unusable. It may be registered later.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
@@ -33,10 +37,18 @@ type Existence = (Result<bool, Error>, Instant);
 /// An ID, and the subject of the keys or values that have it.
 type SchemaKey = (u32, String);
 
+type Decoders = Mutex<Cache<SchemaKey, Arc<Decoder>>>;
+
+/// Decoders that several clients share. The key is the whole text of a schema and its references, so a client finds
+/// only what the registry has let it read.
+#[derive(Clone, Default)]
+pub struct SharedDecoders(Arc<Decoders>);
+
 pub struct Registry {
     api: Api,
+    shared: Option<SharedDecoders>,
     timeout: Duration,
-    decoders: Mutex<Cache<SchemaKey, Arc<Decoder>>>,
+    decoders: Decoders,
     /// Apart from the decoders, so that binary data that only looks like a prefix evicts none of them.
     failures: Mutex<Cache<SchemaKey, (Error, Instant)>>,
     subjects: Mutex<Cache<String, Existence>>,
@@ -50,14 +62,24 @@ impl Registry {
         if cfg!(not(feature = "formats")) {
             return Err(Error::Refused(NO_FORMATS.to_owned()));
         }
-        Ok(Registry {
-            timeout: settings.timeout,
-            api: Api::new(settings)?,
+        let source = Box::new(HttpTransport::new(&settings)?);
+        Ok(Registry::with_source(source, settings.timeout, None))
+    }
+
+    pub fn with_source(
+        source: Box<dyn RegistrySource>,
+        timeout: Duration,
+        shared: Option<SharedDecoders>,
+    ) -> Registry {
+        Registry {
+            timeout,
+            api: Api(source),
+            shared,
             decoders: Mutex::default(),
             failures: Mutex::default(),
             subjects: Mutex::default(),
             referenced: tokio::sync::Mutex::default(),
-        })
+        }
     }
 
     /// Has no credentials.
@@ -184,10 +206,24 @@ impl Registry {
                 .await?;
         }
         let bytes = schema.bytes();
-        match tokio::task::spawn_blocking(move || Decoder::new(&schema, None)).await {
-            Ok(decoder) => Ok((Arc::new(decoder?), bytes)),
-            Err(error) => Err(Error::invalid(format!("cannot use schema {id}: {error}"))),
+        let shared = self
+            .shared
+            .as_ref()
+            .map(|shared| (&shared.0, (id, format!("{schema:?}"))));
+        if let Some(decoder) = shared
+            .as_ref()
+            .and_then(|(cache, key)| cache.lock().get(key))
+        {
+            return Ok((decoder, bytes));
         }
+        let decoder = match tokio::task::spawn_blocking(move || Decoder::new(&schema, None)).await {
+            Ok(decoder) => Arc::new(decoder?),
+            Err(error) => return Err(Error::invalid(format!("cannot use schema {id}: {error}"))),
+        };
+        if let Some((cache, key)) = shared {
+            cache.lock().insert(key, decoder.clone(), bytes);
+        }
+        Ok((decoder, bytes))
     }
 
     /// Adds the `pending` references, and all that they refer to.

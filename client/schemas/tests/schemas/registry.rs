@@ -1,18 +1,20 @@
 //! The registry client: what it asks for, how often, and what it says when that fails.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use logd_schemas::{Credentials, Error, Registry, RegistrySettings};
+use logd_schemas::{Credentials, Error, HttpTransport, Registry, RegistrySettings, SharedDecoders};
 use serde_json::{Value, json};
 
 use crate::stub_registry::StubRegistry;
 
 fn settings(url: &str) -> RegistrySettings {
     RegistrySettings {
-        url: url.to_owned(),
+        urls: vec![url.to_owned()],
         credentials: None,
         tls: None,
+        default_tls: None,
         allow_cleartext: false,
         timeout: Duration::from_secs(120),
     }
@@ -59,6 +61,45 @@ async fn each_schema_and_reference_is_fetched_once() {
     assert_eq!(stub.paths(), expected);
     let subject = registry.subject("a", None).await.unwrap();
     assert_eq!((subject.id, subject.references.len()), (Some(3), 2));
+}
+
+#[tokio::test]
+async fn a_failing_server_is_replaced_by_the_next_one() {
+    let (failing, working) = (StubRegistry::start(), StubRegistry::start());
+    failing.respond("/schemas/ids/1", "503 Service Unavailable", "");
+    let registry = Registry::new(RegistrySettings {
+        urls: vec![failing.url(), working.url()],
+        credentials: Some(Credentials::Login(logd_client_core::Login::token(
+            "a.b.c\n",
+        ))),
+        ..settings("")
+    });
+    let registry = registry.unwrap();
+    for id in [1, 2] {
+        working.register(id, "a", record("A", "int"));
+        assert!(registry.decoder(id, "t-value").await.is_ok());
+    }
+    assert_eq!(failing.paths(), ["/schemas/ids/1"]);
+    assert!(working.requests()[0].contains("authorization: Bearer a.b.c"));
+}
+
+#[tokio::test]
+async fn a_shared_decoder_needs_access_to_its_schema_and_references() {
+    let (stub, shared) = (StubRegistry::start(), SharedDecoders::default());
+    stub.register(1, "shop%2FInner", record("Inner", "int"));
+    stub.register(2, "a", record("A", "Inner"));
+    let settings = settings(&stub.url());
+    let decoder = async || {
+        let source = Box::new(HttpTransport::new(&settings).unwrap());
+        let registry = Registry::with_source(source, settings.timeout, Some(shared.clone()));
+        registry.decoder(2, "t-value").await
+    };
+    assert!(Arc::ptr_eq(
+        &decoder().await.unwrap(),
+        &decoder().await.unwrap()
+    ));
+    stub.respond("/subjects/shop%2FInner/versions/1", "403 Forbidden", "");
+    assert!(matches!(decoder().await, Err(Error::Forbidden(_))));
 }
 
 #[tokio::test]

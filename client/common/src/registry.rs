@@ -1,0 +1,148 @@
+//! The options that select a schema registry. The login and the certificate of the Kafka port go only to the
+//! cluster's own registry, never to a URL from the command line.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+use logd_schemas::{Credentials, Error, RegistrySettings};
+
+use crate::context::Context;
+use crate::endpoints::{broker_configs, url_from_here};
+use crate::failure::{Exit, Failure};
+
+/// The config in which a broker reports the URL of its registry port.
+const URL_CONFIG: &str = "logd.schema.registry.url";
+
+/// The value of `--schema-registry` that selects the brokers' own registry.
+const CLUSTER: &str = "cluster";
+
+#[derive(Debug, Args)]
+pub struct RegistryOptions {
+    /// Convert between JSON and Avro, Protobuf or JSON Schema records with this schema registry (schema.registry.url);
+    /// `cluster` is the brokers' own
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
+    /// User name for the registry's basic authentication
+    #[arg(long, value_name = "NAME", requires_all = ["schema_registry", "schema_registry_password_file"])]
+    schema_registry_user: Option<String>,
+    /// File whose first line is the password of --schema-registry-user
+    #[arg(long, value_name = "FILE", requires = "schema_registry_user")]
+    schema_registry_password_file: Option<PathBuf>,
+    /// File whose first line is a bearer token for the registry; it is read again for each request
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "schema_registry",
+        conflicts_with = "schema_registry_user"
+    )]
+    schema_registry_token_file: Option<PathBuf>,
+    /// CA certificates for the registry, or a directory that also has a client certificate, as for --tls [default: the
+    /// system's]
+    #[arg(long, value_name = "PATH", requires = "schema_registry")]
+    schema_registry_tls: Option<PathBuf>,
+}
+
+impl RegistryOptions {
+    pub fn is_given(&self) -> bool {
+        self.schema_registry.is_some()
+    }
+
+    /// Without a URL, asks the brokers for theirs.
+    pub async fn settings(&self, context: &Context) -> Result<RegistrySettings, Failure> {
+        let user = self.schema_registry_user.clone();
+        let login = user.zip(self.schema_registry_password_file.clone());
+        let mut settings = RegistrySettings {
+            credentials: Credentials::select(login, self.schema_registry_token_file.clone()),
+            tls: self.schema_registry_tls.clone(),
+            allow_cleartext: context.access.allows_cleartext,
+            timeout: context.timeout(),
+            ..RegistrySettings::default()
+        };
+        if let Some(url) = self.schema_registry.as_ref().filter(|url| *url != CLUSTER) {
+            settings.urls.push(url.clone());
+            return Ok(settings);
+        }
+        let own_login = context.access.login.clone().map(Credentials::Login);
+        settings.credentials = settings.credentials.or(own_login);
+        settings.default_tls.clone_from(&context.access.tls);
+        let reported = broker_configs(&context.connect().await?, URL_CONFIG).await?;
+        let needs_privacy = settings.credentials.is_some() && !settings.allow_cleartext;
+        settings.urls = usable_urls(&reported, needs_privacy)?;
+        Ok(settings)
+    }
+}
+
+/// `reported` has each broker's URL and its Kafka address.
+fn usable_urls(reported: &[(String, String)], needs_privacy: bool) -> Result<Vec<String>, Failure> {
+    let mut obstacle = Failure::new(Exit::Failed, "no broker has a schema registry port").hint(
+        "set schema_registry.listen on the brokers, run `logctl dev up --schema-registry`, or pass --schema-registry URL",
+    );
+    let mut urls = Vec::new();
+    for (url, kafka) in reported {
+        let url = url_from_here(url, kafka);
+        let (scheme, address) = url.split_once("://").unwrap_or_default();
+        if is_loopback(address) && !is_loopback(kafka) {
+            // On this machine, that address may lead to another registry.
+            let message =
+                format!("the broker at {kafka} has its schema registry on loopback, at {url}");
+            obstacle = Failure::new(Exit::Failed, message).hint(
+                "change schema_registry.listen or schema_registry.advertise; on the broker's machine, pass --schema-registry URL",
+            );
+        } else if needs_privacy && scheme != "https" && !is_loopback(address) {
+            let message =
+                format!("the schema registry at {url} would get the password or token unencrypted");
+            obstacle = Failure::usage(message)
+                .hint("enable TLS on the brokers, or pass --cleartext-without-tls");
+        } else {
+            urls.push(url);
+        }
+    }
+    if urls.is_empty() {
+        Err(obstacle)
+    } else {
+        Ok(urls)
+    }
+}
+
+fn is_loopback(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
+}
+
+pub fn failure(error: Error) -> Failure {
+    match error {
+        Error::Unreachable(message) => Failure::new(Exit::Unreachable, message)
+            .hint("check that the registry is running and that --schema-registry has its URL"),
+        Error::Refused(message) | Error::Forbidden(message) => Failure::new(Exit::Failed, message)
+            .hint("--help lists the --schema-registry-* options for credentials and certificates"),
+        Error::NotFound(message) => Failure::not_found(message),
+        Error::Invalid(message) => Failure::new(Exit::Failed, message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_goes_only_over_tls_or_to_a_local_broker() {
+        for (url, kafka, needs_privacy, expected) in [
+            ("https://0.0.0.0:8081", "a:9092", true, Ok("https://a:8081")),
+            ("http://a:8081", "a:9092", false, Ok("http://a:8081")),
+            ("http://a:8081", "a:9092", true, Err(Exit::Usage)),
+            (
+                "http://[::1]:8081",
+                "localhost:9092",
+                true,
+                Ok("http://[::1]:8081"),
+            ),
+            ("http://127.0.0.1:8081", "a:9092", false, Err(Exit::Failed)),
+        ] {
+            let found = usable_urls(&[(url.into(), kafka.into())], needs_privacy);
+            let found = found.as_ref().map(|urls| urls[0].as_str());
+            assert_eq!(found.map_err(Failure::exit), expected, "{url}");
+        }
+    }
+}
