@@ -6,6 +6,7 @@ use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use logctl_common::context::{Global, Output};
+use logctl_common::registry::RegistryOptions;
 use logctl_records::{bench, consume, debug, produce};
 
 use crate::operator::Rpc;
@@ -13,7 +14,7 @@ use crate::{
     acl, bucket, ca, cluster, dev, group, lock, node, object, partition, quota, security, top,
     topic, tree, txn, user, zookeeper,
 };
-use crate::{apply, backup, completion, mirror, usage};
+use crate::{apply, backup, completion, mirror, schema, usage};
 
 /// Manage topics, records, consumer groups and brokers of a Kafka-compatible cluster.
 ///
@@ -54,6 +55,15 @@ pub enum Command {
     Txn {
         #[command(subcommand)]
         action: txn::Action,
+    },
+    /// Register, check, show and delete the schemas of a schema registry
+    #[command(mut_args(|arg| arg.global(true)))]
+    #[command(mut_arg("schema_registry", |arg| arg.help("URL of a schema registry [default: `cluster`, the brokers' own]")))]
+    Schema {
+        #[command(flatten)]
+        registry: RegistryOptions,
+        #[command(subcommand)]
+        action: schema::Action,
     },
     /// Run a command under a distributed lock; list and break locks
     Lock {

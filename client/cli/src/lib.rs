@@ -16,6 +16,7 @@ mod failover;
 mod interrupt;
 mod usage;
 
+mod schema;
 mod topic;
 
 mod group;
@@ -105,6 +106,9 @@ async fn run(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Produce(options) => logctl_records::produce(context, options).await,
         Command::Consume(options) => logctl_records::consume(context, options).await,
         Command::Tail(options) => logctl_records::tail(context, options).await,
+        Command::Schema { registry, action } => {
+            Box::pin(schema::run(context, registry, action)).await
+        }
         Command::Group { action } => Box::pin(group::run(context, action)).await,
         Command::Txn { action } => Box::pin(txn::run(context, action)).await,
         Command::Lock { server, action } => Box::pin(lock::run(context, server, action)).await,

@@ -52,6 +52,7 @@ fn replacement(error: &Error) -> Option<String> {
         "user" => "use `logctl user`",
         "maintenance" => "use `logctl node drain` and `logctl node resume`",
         "container" => "use `logctl dev`",
+        "registry" => "use `logctl schema`",
         "profile" => "use `--profile NAME`",
         _ if option == "-X" => "use `--brokers`, `--tls` and `--user`",
         _ if option.starts_with("--output") && matches!(value, "start" | "end") => {

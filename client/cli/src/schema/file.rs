@@ -1,0 +1,127 @@
+//! A schema file with its references, as the body of a request.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::PathBuf;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum};
+use logctl_common::failure::{Exit, Failure};
+use logd_schemas::limits::SCHEMA_BYTES_MAX;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+#[derive(Debug, Args)]
+pub struct Proposal {
+    /// Subject; serializers use TOPIC-value and TOPIC-key
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub subject: String,
+    /// An .avsc, .proto or .json file, or - for stdin
+    file: PathBuf,
+    /// Format of the schema [default: by the file's name; a .json file with an Avro record is Avro]
+    #[arg(long = "type", value_name = "TYPE", value_enum, ignore_case = true)]
+    schema_type: Option<SchemaType>,
+    /// A registered schema that this one uses, by its Avro name, Protobuf import or $ref; repeat for more
+    #[arg(long = "reference", value_name = "NAME=SUBJECT:VERSION", value_parser = Reference::parse)]
+    references: Vec<Reference>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
+#[serde(rename_all = "UPPERCASE")]
+enum SchemaType {
+    Avro,
+    Protobuf,
+    #[value(alias = "json-schema")]
+    Json,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Reference {
+    name: String,
+    subject: String,
+    version: i32,
+}
+
+impl Reference {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        let parsed = text.rsplit_once(':').and_then(|(rest, version)| {
+            let (name, subject) = rest.split_once('=')?;
+            let version = version.parse().ok().filter(|version| *version > 0)?;
+            (!name.is_empty() && !subject.is_empty()).then(|| Self {
+                name: name.to_owned(),
+                subject: subject.to_owned(),
+                version,
+            })
+        });
+        parsed.ok_or(
+            "expected a name, a subject and a version number, such as shop.Address=address:1",
+        )
+    }
+}
+
+impl fmt::Display for Reference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}:{}", self.name, self.subject, self.version)
+    }
+}
+
+impl Proposal {
+    pub fn body(&self) -> Result<Value, Failure> {
+        let name = format!("schema file {}", self.file.display());
+        let text = self.read().map_err(|error| Failure::io(&name, &error))?;
+        let schema_type = match self.schema_type {
+            Some(given) => given,
+            None => self.infer_type(&name, &text)?,
+        };
+        Ok(json!({"schema": text, "schemaType": schema_type, "references": self.references}))
+    }
+
+    /// Editors and PowerShell write UTF-8 or UTF-16 with a byte order mark.
+    fn read(&self) -> io::Result<String> {
+        let source: Box<dyn Read> = match self.file.as_os_str() == "-" {
+            true => Box::new(io::stdin()),
+            false => Box::new(File::open(&self.file)?),
+        };
+        let mut bytes = Vec::new();
+        source
+            .take(SCHEMA_BYTES_MAX as u64 + 1)
+            .read_to_end(&mut bytes)?;
+        if bytes.len() > SCHEMA_BYTES_MAX {
+            return Err(io::Error::other(format!(
+                "it is larger than {} MiB",
+                SCHEMA_BYTES_MAX >> 20
+            )));
+        }
+        match encoding_rs::UTF_8.decode(&bytes) {
+            (_, _, true) => Err(io::Error::other("it is not UTF-8 text")),
+            (text, ..) if text.trim().is_empty() => Err(io::Error::other("it is empty")),
+            (text, ..) => Ok(text.into_owned()),
+        }
+    }
+
+    fn infer_type(&self, name: &str, text: &str) -> Result<SchemaType, Failure> {
+        let extension = self
+            .file
+            .extension()
+            .unwrap_or_default()
+            .to_ascii_lowercase();
+        let json: Value = serde_json::from_str(text).unwrap_or_default();
+        let is_avro = matches!(json["type"].as_str(), Some("record" | "enum" | "fixed"));
+        match extension.to_str() {
+            // It would pass as a JSON Schema that allows everything.
+            _ if json["schema"].is_string() && json["type"].is_null() => {
+                let message =
+                    format!("{name} has a request or response of the REST API, not a schema");
+                Err(Failure::new(Exit::Failed, message)
+                    .hint("extract the schema with `jq -r .schema`"))
+            }
+            Some("avsc") => Ok(SchemaType::Avro),
+            Some("proto") => Ok(SchemaType::Protobuf),
+            _ if is_avro => Ok(SchemaType::Avro),
+            Some("json") => Ok(SchemaType::Json),
+            _ => Err(Failure::usage(format!("the format of {name} is unknown"))
+                .hint("pass --type avro, --type protobuf or --type json")),
+        }
+    }
+}

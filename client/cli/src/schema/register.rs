@@ -1,0 +1,124 @@
+//! `logctl schema register` and `check`.
+
+use clap::{Args, value_parser};
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Out, Shown, Table, escaped, or_dash};
+use serde::{Deserialize, Serialize};
+
+use super::client::{RegistryClient, subject_path};
+use super::file::Proposal;
+
+#[derive(Debug, Args)]
+pub struct Register {
+    #[command(flatten)]
+    proposal: Proposal,
+    /// Store the normalized form of the schema
+    #[arg(long)]
+    normalize: bool,
+    /// Keep this ID from another registry; needs the mode IMPORT
+    #[arg(long, value_parser = value_parser!(u32).range(1..))]
+    id: Option<u32>,
+    /// With --id, also keep this version number
+    #[arg(long, value_name = "N", requires = "id", value_parser = value_parser!(u32).range(1..))]
+    version: Option<u32>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Registered {
+    #[serde(skip_deserializing)]
+    subject: String,
+    /// `None` if the registry does not say.
+    version: Option<u32>,
+    id: u32,
+}
+
+impl Shown for Registered {
+    fn table(&self) -> String {
+        let mut table = Table::new(&["SUBJECT", ">VERSION", ">ID"]);
+        table.row([
+            self.subject.clone(),
+            or_dash(self.version),
+            self.id.to_string(),
+        ]);
+        table.render()
+    }
+}
+
+pub async fn register(
+    out: Out,
+    client: &RegistryClient,
+    options: Register,
+) -> Result<Exit, Failure> {
+    let mut body = options.proposal.body()?;
+    for (field, value) in [("id", options.id), ("version", options.version)] {
+        if let Some(value) = value {
+            body[field] = value.into();
+        }
+    }
+    let (body, path) = (body.to_string(), subject_path(&options.proposal.subject));
+    let query = if options.normalize {
+        "?normalize=true"
+    } else {
+        ""
+    };
+    let reply = client
+        .change("POST", &format!("{path}/versions{query}"), &body)
+        .await?;
+    let mut registered: Registered = reply.json()?;
+    if registered.version.is_none() {
+        // The schema is registered even if this lookup fails.
+        let found = client.send("POST", &format!("{path}{query}"), &body).await;
+        let found = found.and_then(|reply| reply.json::<Registered>());
+        registered.version = found.ok().and_then(|found| found.version);
+    }
+    registered.subject = options.proposal.subject;
+    out.show(&registered)?;
+    Ok(Exit::Done)
+}
+
+#[derive(Deserialize, Serialize)]
+struct Verdict {
+    #[serde(rename(deserialize = "is_compatible"))]
+    compatible: bool,
+    #[serde(default)]
+    messages: Vec<String>,
+    /// The subject has no version to compare with.
+    #[serde(skip_deserializing)]
+    new_subject: bool,
+}
+
+impl Shown for Verdict {
+    fn table(&self) -> String {
+        let verdict = if self.compatible {
+            "compatible"
+        } else {
+            "incompatible"
+        };
+        let reasons = self
+            .messages
+            .iter()
+            .map(|reason| format!("  {}\n", escaped(reason)));
+        format!("{verdict}\n{}", String::from_iter(reasons))
+    }
+}
+
+pub async fn check(out: Out, client: &RegistryClient, proposal: Proposal) -> Result<Exit, Failure> {
+    let (body, subject) = (proposal.body()?.to_string(), &proposal.subject);
+    let path = format!(
+        "/compatibility{}/versions?verbose=true",
+        subject_path(subject)
+    );
+    let mut verdict: Verdict = client.send("POST", &path, &body).await?.json()?;
+    verdict.new_subject = client.versions(subject, false).await?.is_empty();
+    out.show(&verdict)?;
+    if verdict.new_subject {
+        out.warn(&format!(
+            "the registry has no subject {subject:?}, so there was nothing to compare with"
+        ));
+    }
+    Ok(if verdict.compatible {
+        Exit::Done
+    } else {
+        Exit::CheckFailed
+    })
+}
