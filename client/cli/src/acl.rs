@@ -55,7 +55,11 @@ pub struct What {
     /// S3 bucket (without --operation, `allow` grants Read and Write, and `deny` denies All)
     #[arg(long, value_name = "BUCKET", value_parser = bucket_resource)]
     bucket: Vec<String>,
-    /// Operations on the resources given by --topic, --on-group, --on-transactional-id, --on-cluster, --tree and --bucket
+    /// Subject of the schema registry (without --operation, `allow` grants Read and Write, and `deny` denies All)
+    #[arg(long, value_name = "SUBJECT", value_parser = subject_resource)]
+    subject: Vec<String>,
+    /// Operations on the resources given by --topic, --on-group, --on-transactional-id, --on-cluster, --tree, --bucket and
+    /// --subject
     #[arg(long, value_delimiter = ',', value_parser = operation())]
     operation: Vec<Operation>,
     /// Apply --operation to this topic
@@ -95,6 +99,9 @@ pub struct Filter {
     /// Only ACLs that apply to this S3 bucket, including prefixed and wildcard ACLs
     #[arg(long, value_name = "BUCKET", value_parser = bucket_resource)]
     bucket: Option<String>,
+    /// Only ACLs that apply to this subject of the schema registry, including prefixed and wildcard ACLs
+    #[arg(long, value_name = "SUBJECT", value_parser = subject_resource)]
+    subject: Option<String>,
     /// Only ACLs on the cluster resource
     #[arg(long)]
     on_cluster: bool,
@@ -123,6 +130,17 @@ pub const TREE_PREFIX: &str = "tree:";
 
 /// Brokers read topic ACLs whose names start with this as ACLs of S3 buckets.
 pub const BUCKET_PREFIX: &str = "bucket:";
+
+/// Brokers read topic ACLs whose names start with this as ACLs of the schema registry's subjects.
+pub const SUBJECT_PREFIX: &str = "subject:";
+
+/// A `--subject` argument, as the name pattern of its ACLs.
+fn subject_resource(name: &str) -> Result<String, &'static str> {
+    match name {
+        "" => Err("expected a subject, a prefix such as `orders*`, or `*`"),
+        _ => Ok(format!("{SUBJECT_PREFIX}{name}")),
+    }
+}
 
 /// A `--bucket` argument, as the name pattern of its ACLs.
 fn bucket_resource(text: &str) -> Result<String, String> {
@@ -207,11 +225,12 @@ impl What {
             && !self.on_cluster
             && self.tree.is_empty()
             && self.bucket.is_empty()
+            && self.subject.is_empty()
             && resources.iter().all(|names| names.is_empty())
     }
 
-    /// `for_buckets` are the operations of `--bucket` without `--operation`.
-    fn acls(&self, for_buckets: &[Operation]) -> Vec<Acl> {
+    /// `defaults` are the operations of `--bucket` and `--subject` without `--operation`.
+    fn acls(&self, defaults: &[Operation]) -> Vec<Acl> {
         let wanted = [
             (&self.produce, ResourceKind::Topic, Operation::Write),
             (&self.consume, ResourceKind::Topic, Operation::Read),
@@ -255,18 +274,18 @@ impl What {
             let names = self.tree.iter().flat_map(|subtree| &subtree.0);
             names.map(|name| (*operation, ResourceKind::Topic, name.as_str()))
         });
-        let bucket_operations = match self.operation.as_slice() {
-            [] => for_buckets,
+        let operations = match self.operation.as_slice() {
+            [] => defaults,
             given => given,
         };
-        let buckets = bucket_operations.iter().flat_map(|operation| {
-            let names = self.bucket.iter();
+        let buckets_and_subjects = operations.iter().flat_map(|operation| {
+            let names = self.bucket.iter().chain(&self.subject);
             names.map(|name| (*operation, ResourceKind::Topic, name.as_str()))
         });
         let all = usual
             .chain(single)
             .chain(tree)
-            .chain(buckets)
+            .chain(buckets_and_subjects)
             .map(|(operation, kind, name)| {
                 Acl::allow(&self.principal, operation, kind, name).from_host(&self.host)
             });
@@ -291,6 +310,7 @@ impl Filter {
             &self.group,
             &self.transactional_id,
             &self.bucket,
+            &self.subject,
         ];
         if !self.on_cluster && self.tree.is_none() && names.iter().all(|name| name.is_none()) {
             return true;
@@ -302,11 +322,16 @@ impl Filter {
         {
             return true;
         }
-        if let Some(bucket) = &self.bucket
-            && applies_within(acl, BUCKET_PREFIX)
-            && matches_name(acl, bucket, exact)
-        {
-            return true;
+        for (name, prefix) in [
+            (&self.bucket, BUCKET_PREFIX),
+            (&self.subject, SUBJECT_PREFIX),
+        ] {
+            if let Some(name) = name
+                && applies_within(acl, prefix)
+                && matches_name(acl, name, exact)
+            {
+                return true;
+            }
         }
         let name = match acl.kind {
             ResourceKind::Topic => &self.topic,
@@ -376,7 +401,7 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
     if let Action::Allow(what) | Action::Deny(what) = &action {
         what.check_shorthands(matches!(action, Action::Allow(_)))?;
         if what.has_unused_operation() {
-            context.out.warn("--operation has no effect without --topic, --on-group, --on-transactional-id, --on-cluster, --tree or --bucket");
+            context.out.warn("--operation has no effect without --topic, --on-group, --on-transactional-id, --on-cluster, --tree, --bucket or --subject");
         }
     }
     match action {

@@ -88,7 +88,11 @@ fn open(port: &api::Port, acls: &str) -> Vec<String> {
     if !port.closed {
         wrong.push("authentication is not required".to_owned());
     }
-    if matches!(port.kind.as_str(), "kafka" | "zookeeper" | "s3") && acls != "on" {
+    if matches!(
+        port.kind.as_str(),
+        "kafka" | "zookeeper" | "s3" | "schema_registry"
+    ) && acls != "on"
+    {
         wrong.push("ACLs are not enforced (auth.acls)".to_owned());
     }
     wrong
@@ -235,6 +239,7 @@ mod tests {
         assert_eq!(open(&port("kafka", "optional", false), "log").len(), 3);
         assert_eq!(open(&port("zookeeper", "on", true), "off").len(), 1);
         assert_eq!(open(&port("s3", "on", true), "off").len(), 1);
+        assert_eq!(open(&port("schema_registry", "on", true), "off").len(), 1);
         assert_eq!(open(&port("rpc", "off", false), "off").len(), 2);
     }
 }

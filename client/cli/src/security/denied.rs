@@ -15,7 +15,7 @@ use logd_proto::rpc::internal::admin as api;
 use serde::Serialize;
 
 use super::ago;
-use crate::acl::{BUCKET_PREFIX, TREE_PREFIX};
+use crate::acl::{BUCKET_PREFIX, SUBJECT_PREFIX, TREE_PREFIX};
 use crate::object::location;
 
 #[derive(Debug, Serialize)]
@@ -69,9 +69,13 @@ fn command(
     let bucket = name.strip_prefix(BUCKET_PREFIX).filter(|bucket| {
         kind == ResourceKind::Topic && location::bucket(bucket).as_deref() == Ok(bucket)
     });
-    let name = bucket.unwrap_or(name);
+    let subject = name
+        .strip_prefix(SUBJECT_PREFIX)
+        .filter(|subject| kind == ResourceKind::Topic && !subject.is_empty());
+    let name = bucket.or(subject).unwrap_or(name);
     let what = match (operation, kind) {
         _ if bucket.is_some() => format!("--operation {} --bucket=", operation.name()),
+        _ if subject.is_some() => format!("--operation {} --subject=", operation.name()),
         // Not `--tree`, which would also allow everything below the node.
         (_, ResourceKind::Topic) if name.starts_with(TREE_PREFIX) => {
             format!("--operation {} --topic=", operation.name())

@@ -74,11 +74,17 @@ const ANY_HTTP: Probe = Probe {
     ..LIST_BUCKETS
 };
 
+/// The schema registry's list of formats, which needs authentication but no ACL.
+const SCHEMA_TYPES: Probe = Probe {
+    request: b"GET /schemas/types HTTP/1.1\r\nHost: logctl\r\nConnection: close\r\n\r\n",
+    ..LIST_BUCKETS
+};
+
 /// The ALPN name of the port's protocol.
 pub(super) fn protocol(port: &api::Port) -> &'static str {
     match port.kind.as_str() {
         "rpc" => "h2",
-        "admin" | "s3" => "http/1.1",
+        "admin" | "s3" | "schema_registry" => "http/1.1",
         "zookeeper" => "zookeeper",
         _ => "kafka",
     }
@@ -98,6 +104,7 @@ pub(super) async fn violations(
         "admin" => (&STATUS_PAGE, &STATUS_PAGE),
         "zookeeper" => (&RUOK, &WHO_AM_I),
         "s3" => (&ANY_HTTP, &LIST_BUCKETS),
+        "schema_registry" => (&ANY_HTTP, &SCHEMA_TYPES),
         _ => (&API_VERSIONS, &METADATA),
     };
     let mut found = Vec::new();
