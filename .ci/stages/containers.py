@@ -41,6 +41,17 @@ def check_mounts(compose):
     assert not missing, f"{missing} are not there"
 
 
+def check_schema_registry(logd, image):
+    compose = (DOCKER / "compose.yaml").read_text()
+    shared = settings(compose.split("\nservices:\n", 1)[0])
+    added = services((DOCKER / "compose-schema-registry.yaml").read_text())
+    assert list(added) == [name for name, text in services(compose).items() if "<<: *broker" in text]
+    for name, text in added.items():
+        port = settings(text)["LOGD_SCHEMA_REGISTRY__LISTEN"].split(":")[1]
+        assert f'"127.0.0.1:{port}:{port}"' in text, f"{name} does not publish port {port} on loopback"
+        check_settings(logd, {**image, **shared, **settings(services(compose)[name]), **settings(text)})
+
+
 def main():
     options = brokers.arguments(__doc__)
     report = Report()
@@ -56,6 +67,8 @@ def main():
                     own = settings(text)
                     assert own["LOGD_RPC__ADVERTISE"] in shared["LOGD_NODE__SEEDS"].split(","), "no seed is called so"
                     check_settings(options.logd, {**image, **shared, **own})
+    with report.test("containers/compose-schema-registry.yaml"):
+        check_schema_registry(options.logd, image)
     with report.test("containers/mounted files"):
         check_mounts((DOCKER / "compose.yaml").read_text())
     report.finish()

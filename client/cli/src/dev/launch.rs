@@ -192,6 +192,9 @@ pub fn spawn(
     if let Some(port) = node.ports.zookeeper {
         command.env("LOGD_ZOOKEEPER__LISTEN", local(port));
     }
+    if let Some(port) = node.ports.schema_registry {
+        command.env("LOGD_SCHEMA_REGISTRY__LISTEN", local(port));
+    }
     if let Some(port) = node.ports.s3 {
         command.envs(super::s3::settings(home, port)?);
     }

@@ -23,6 +23,9 @@ const ZOOKEEPER_PORT: u16 = 2181;
 /// The first broker's S3 port in a cluster with the default ports.
 const S3_PORT: u16 = 9000;
 
+/// The first broker's schema registry port in a cluster with the default ports.
+const SCHEMA_REGISTRY_PORT: u16 = 8081;
+
 /// From a broker's Kafka port to the first broker's admin port, and from one admin port to the next.
 const ADMIN_DISTANCE: u16 = 9644 - KAFKA_PORT;
 const ADMIN_STEP: u16 = 10;
@@ -42,6 +45,9 @@ pub struct Ports {
     /// Set only by `dev up --s3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<u16>,
+    /// Set only by `dev up --schema-registry`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema_registry: Option<u16>,
 }
 
 impl Ports {
@@ -55,6 +61,7 @@ impl Ports {
             rpc: admin + 1,
             zookeeper: None,
             s3: None,
+            schema_registry: None,
         }
     }
 
@@ -79,6 +86,14 @@ impl Ports {
         }
     }
 
+    /// A broker's schema registry port: from 8081 on if `base` is 9092, otherwise the third after the RPC port.
+    pub fn schema_registry_port(base: u16, node: u16) -> u16 {
+        match base {
+            KAFKA_PORT => SCHEMA_REGISTRY_PORT + (node - 1),
+            _ => Ports::of(base, node).rpc + 3,
+        }
+    }
+
     /// Each with the name of what listens there.
     pub fn named(self) -> impl Iterator<Item = (&'static str, u16)> {
         let always = [
@@ -88,7 +103,12 @@ impl Ports {
         ];
         let zookeeper = self.zookeeper.map(|port| ("zookeeper", port));
         let s3 = self.s3.map(|port| ("s3", port));
-        always.into_iter().chain(zookeeper).chain(s3)
+        let registry = self.schema_registry.map(|port| ("schema registry", port));
+        always
+            .into_iter()
+            .chain(zookeeper)
+            .chain(s3)
+            .chain(registry)
     }
 }
 
@@ -198,8 +218,13 @@ mod tests {
         for base in [1, KAFKA_PORT, BASE_PORT_MAX] {
             let all = (1..=NODES_MAX).flat_map(|node| Ports::with_zookeeper(base, node).named());
             let s3 = (1..=NODES_MAX).map(|node| Ports::s3_port(base, node));
-            let all: BTreeSet<u16> = all.map(|(_, port)| port).chain(s3).collect();
-            assert_eq!(all.len(), usize::from(NODES_MAX) * 5, "from {base}");
+            let registry = (1..=NODES_MAX).map(|node| Ports::schema_registry_port(base, node));
+            let all: BTreeSet<u16> = all
+                .map(|(_, port)| port)
+                .chain(s3)
+                .chain(registry)
+                .collect();
+            assert_eq!(all.len(), usize::from(NODES_MAX) * 6, "from {base}");
         }
     }
 

@@ -71,6 +71,9 @@ impl Cluster {
             None => Ports::of(self.base_port, number),
         };
         ports.s3 = self.s3().map(|_| Ports::s3_port(self.base_port, number));
+        ports.schema_registry = self
+            .schema_registry()
+            .map(|_| Ports::schema_registry_port(self.base_port, number));
         let node = Node {
             node: number,
             ports,
@@ -109,8 +112,25 @@ impl Cluster {
 
     /// The URLs of the S3 ports, separated by commas; `None` if the cluster has none.
     pub fn s3(&self) -> Option<String> {
+        self.urls(|ports| ports.s3)
+    }
+
+    /// Gives every broker a schema registry port, from its next start on.
+    pub fn enable_schema_registry(&mut self) {
+        for node in &mut self.nodes {
+            node.ports.schema_registry =
+                Some(Ports::schema_registry_port(self.base_port, node.node));
+        }
+    }
+
+    /// The value for `schema.registry.url`; `None` if the cluster has no such ports.
+    pub fn schema_registry(&self) -> Option<String> {
+        self.urls(|ports| ports.schema_registry)
+    }
+
+    fn urls(&self, port: fn(Ports) -> Option<u16>) -> Option<String> {
         let scheme = if self.secure { "https" } else { "http" };
-        let ports = self.nodes.iter().filter_map(|node| node.ports.s3);
+        let ports = self.nodes.iter().filter_map(|node| port(node.ports));
         let urls: Vec<_> = ports
             .map(|port| format!("{scheme}://{}", local(port)))
             .collect();

@@ -71,6 +71,8 @@ pub struct Row {
     zookeeper: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     s3: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema_registry: Option<String>,
     uptime_seconds: Option<u64>,
     /// What the broker says of itself; absent if it says nothing.
     readiness: Option<String>,
@@ -88,6 +90,9 @@ pub struct Status {
     /// The URLs of the S3 ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<String>,
+    /// The URLs of the schema registry ports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_registry: Option<String>,
     nodes: Vec<Row>,
 }
 
@@ -110,9 +115,10 @@ impl Shown for Status {
         let mut headers = vec![">NODE", "STATE", ">ID", ">PID", "KAFKA", "ADMIN", "RPC"];
         headers.extend(self.zookeeper.as_ref().map(|_| "ZOOKEEPER"));
         headers.extend(self.s3.as_ref().map(|_| "S3"));
+        headers.extend(self.schema_registry.as_ref().map(|_| "REGISTRY"));
         headers.extend([">UPTIME", "READINESS"]);
         let mut table = Table::new(&headers);
-        if self.zookeeper.is_some() || self.s3.is_some() {
+        if self.zookeeper.is_some() || self.s3.is_some() || self.schema_registry.is_some() {
             table = table.wide_only(&["ADMIN", "RPC"]);
         }
         for row in &self.nodes {
@@ -130,6 +136,11 @@ impl Shown for Status {
             ];
             cells.extend(row.zookeeper.clone());
             cells.extend(self.s3.as_ref().map(|_| or_dash(row.s3.as_ref())));
+            cells.extend(
+                self.schema_registry
+                    .as_ref()
+                    .map(|_| or_dash(row.schema_registry.as_ref())),
+            );
             cells.extend([
                 or_dash(row.uptime_seconds.map(span)),
                 or_dash(row.readiness.as_ref()),
@@ -171,6 +182,7 @@ pub async fn of(home: &Home, cluster: &Cluster) -> Status {
         bootstrap: cluster.bootstrap(),
         zookeeper: cluster.zookeeper(),
         s3: cluster.s3(),
+        schema_registry: cluster.schema_registry(),
         nodes,
     }
 }
@@ -211,6 +223,7 @@ async fn row(home: &Home, node: &Node) -> Row {
         rpc: local(node.ports.rpc),
         zookeeper: node.ports.zookeeper.map(local),
         s3: node.ports.s3.map(local),
+        schema_registry: node.ports.schema_registry.map(local),
         uptime_seconds: process.and_then(|process| Some(process.uptime()?.as_secs())),
         readiness: match readiness {
             Readiness::Ready => Some("ready".to_owned()),

@@ -49,6 +49,9 @@ pub struct Options {
     /// Also serve S3 clients, from port 9000 on, and print their environment; a stopped cluster gains the ports and keeps them
     #[arg(long)]
     s3: bool,
+    /// Also run the schema registry, from port 8081 on; a stopped cluster gains the ports and keeps them
+    #[arg(long)]
+    schema_registry: bool,
     #[command(flatten)]
     binary: Binary,
 }
@@ -75,9 +78,13 @@ impl Shown for Up {
         let zookeeper = zookeeper.map_or_else(String::new, |all| format!("zookeeper: {all}\n"));
         let s3 = self.status.s3.as_ref();
         let s3 = s3.map_or_else(String::new, |all| format!("s3: {all}\n"));
+        let registry = self.status.schema_registry.as_ref();
+        let registry = registry.map_or_else(String::new, |all| format!("schema registry: {all}\n"));
         let console = self.console.as_ref();
         let console = console.map_or_else(String::new, |url| format!("console: {url}\n"));
-        format!("{table}\nbootstrap: {bootstrap}\n{zookeeper}{s3}{console}{java}try:\n{next}")
+        format!(
+            "{table}\nbootstrap: {bootstrap}\n{zookeeper}{s3}{registry}{console}{java}try:\n{next}"
+        )
     }
 }
 
@@ -111,6 +118,11 @@ fn next(home: &Home, cluster: &Cluster, admin: Option<&str>) -> Vec<String> {
     if cluster.zookeeper().is_some() {
         commands.push("logctl lock run demo -- printenv LOGD_LOCK_TOKEN".to_owned());
     }
+    if cluster.schema_registry().is_some() {
+        commands.push(
+            r#"echo '"string"' | logctl schema register demo-value - --type avro"#.to_owned(),
+        );
+    }
     commands
 }
 
@@ -130,21 +142,26 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     };
     let stored = cluster.clone();
     let down: Vec<u16> = down_nodes(&cluster).map(|node| node.node).collect();
-    if options.zookeeper && cluster.zookeeper().is_none() {
-        if down.len() < cluster.nodes.len() {
-            let message = format!("the cluster in {home} is running without ZooKeeper ports");
-            let hint = format!("stop it with `{}`, then try again", home.command("down"));
-            return Err(Failure::new(Exit::Failed, message).hint(hint));
+    let is_stopped = down.len() == cluster.nodes.len();
+    let must_be_stopped = |service: &str| {
+        if is_stopped {
+            return Ok(());
         }
+        let message = format!("the cluster in {home} is running without {service} ports");
+        let hint = format!("stop it with `{}`, then try again", home.command("down"));
+        Err(Failure::new(Exit::Failed, message).hint(hint))
+    };
+    if options.zookeeper && cluster.zookeeper().is_none() {
+        must_be_stopped("ZooKeeper")?;
         cluster.enable_zookeeper();
     }
     if options.s3 && cluster.s3().is_none() {
-        if down.len() < cluster.nodes.len() {
-            let message = format!("the cluster in {home} is running without S3 ports");
-            let hint = format!("stop it with `{}`, then try again", home.command("down"));
-            return Err(Failure::new(Exit::Failed, message).hint(hint));
-        }
+        must_be_stopped("S3")?;
         cluster.enable_s3();
+    }
+    if options.schema_registry && cluster.schema_registry().is_none() {
+        must_be_stopped("schema registry")?;
+        cluster.enable_schema_registry();
     }
     if down.is_empty() {
         let message = format!("the cluster in {home} is running already");
