@@ -48,7 +48,7 @@ def run_tests(report: Report, tests: Iterable[Callable[..., None]], *arguments: 
 
 
 class Deployment(FaultCluster):
-    """If it is secured, logctl and the Kafka clients are a super user. `services` adds the ZooKeeper and S3 ports."""
+    """If it is secured, logctl and the Kafka clients are a super user. `services` adds the ZooKeeper, S3 and schema registry ports."""
 
     def __init__(self, options: argparse.Namespace, secured: bool = False, services: bool = False, network: Any = None,
                  settings: dict[str, str] | None = None) -> None:
@@ -73,7 +73,7 @@ class Deployment(FaultCluster):
             (home / "s3.key").write_text(secrets.token_hex(32))
             for broker in self.brokers:
                 broker.settings = {"LOGD_ZOOKEEPER__LISTEN": broker.address("zookeeper"), "LOGD_S3__LISTEN": f"{HOST}:{free_port()}",
-                                   "LOGD_S3__KEY_FILE": str(home / "s3.key")}
+                                   "LOGD_S3__KEY_FILE": str(home / "s3.key"), "LOGD_SCHEMA_REGISTRY__LISTEN": f"{HOST}:{free_port()}"}
 
     def __enter__(self) -> "Deployment":
         try:

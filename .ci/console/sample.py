@@ -16,6 +16,7 @@ MARKUP = """<img src=x onerror=alert(1)>"'&amp;{{ 7*7 }}$(id)"""
 HOSTILE = MARKUP + "\x1b[2J\u202egnp\n../#?%2F"
 HOSTILE_SHOWN = MARKUP + r"\u{1b}[2J\u{202e}gnp\n../#?%2F"
 BINARY = bytes(range(256))
+SUBJECT = MARKUP + "../#?%2F"
 
 # The timestamp of the first order. The others follow a second apart.
 FIRST_ORDER_MS = int(time.time() - 3600) * 1000
@@ -34,6 +35,16 @@ def produce_records(deployment: Deployment) -> None:
         producer.produce("oddities", "", None)
         producer.produce("oddities", json.dumps({MARKUP: ["</span></td>", 12345678901234567890123]}))
         producer.produce("oddities", b"\0\0\0\0\x2a\x08Lyon", "avro")
+
+
+def register_schemas(deployment: Deployment) -> None:
+    def register(subject: str, schema: object, *options: str) -> None:
+        deployment.logctl("schema", "register", subject, "-", *options, given=json.dumps(schema))
+
+    register(SUBJECT, {"type": "enum", "name": "Carrier", "symbols": ["POST", "COURIER"]})
+    carrier, note = {"name": "carrier", "type": "Carrier"}, {"name": "note", "type": "string", "default": MARKUP}
+    for fields in ([{"name": "id", "type": "int"}, carrier], [{"name": "id", "type": "long"}, carrier, note]):
+        register("parcels-value", {"type": "record", "name": "Parcel", "fields": fields}, "--reference", f"Carrier={SUBJECT}:1")
 
 
 def add_services(deployment: Deployment) -> None:
@@ -72,4 +83,5 @@ def shop(deployment: Deployment) -> Iterator[None]:
             producer.flush(DEADLINE)
             end(DEADLINE)
         add_services(deployment)
+        register_schemas(deployment)
         yield

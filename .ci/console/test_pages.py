@@ -10,7 +10,7 @@ import time
 import urllib.parse
 
 from console.deployment import PASSWORD, TOOLS, Deployment, parser, run_tests, selected
-from console.sample import BINARY, FIRST_ORDER_MS, HOSTILE, HOSTILE_SHOWN, MARKUP, ORDERS, shop
+from console.sample import BINARY, FIRST_ORDER_MS, HOSTILE, HOSTILE_SHOWN, MARKUP, ORDERS, SUBJECT, shop
 from console.tabs import Chromium, chromium, number
 from harness.broker import Logd
 from harness.driver import parse
@@ -33,6 +33,7 @@ PAGES = {
     "certificates": "/security/certificates", "create-user": "/security/users/create", "new-acl": "/security/acls/new",
     "delete-user": f"/security/users/delete?{urllib.parse.urlencode({'name': MARKUP})}",
     "add-acl": "/security/acls/add?principal=User:ann&permission=allow&operation=read&kind=group&name=a*&host=*",
+    "schemas": "/schemas", "subject": "/schemas?subject=parcels-value",
 }
 
 
@@ -275,7 +276,7 @@ def odd_records_stay_text(setup):
         assert (binary["Key"], binary["Value"]) == ("00 00 00 07", BINARY.hex(" "))
         assert (tombstone["Value"], empty["Key"], empty["Value"]) == ("tombstone", "null", "empty")
         assert json.loads(markup["Value"]) == {MARKUP: ["</span></td>", 12345678901234567890123]}
-        assert avro["Value"].startswith("schema id 42 00 ") and "console.schema_registry_url" in tab.open("/topics/oddities/records/0/5").text("#value")
+        assert avro["Value"].startswith("schema id 42 00 ") and "the registry has no schema 42" in tab.open("/topics/oddities/records/0/5").text("#value")
         assert tab.open("/topics/oddities/records/0/0").table("Headers") == [{"Name": MARKUP, "Value": in_value}, {"Name": "null", "Value": "null"}]
         tab.click("Hex")
         assert tab.text("#value pre").startswith("00000000  3c 69 6d 67")
@@ -317,7 +318,7 @@ def a_deleted_users_live_tail_ends(setup):
 
 
 def an_avro_record_is_found_and_shown(setup: Setup) -> None:
-    """Only the second broker has a schema registry."""
+    """Only the second broker has an outside registry, which it prefers to the cluster's."""
     price = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
     fields = [{"name": "id", "type": "long"}, {"name": "price", "type": price}, {"name": "note", "type": "string"}]
     schema_id = setup.registry.register("sales-value", {"schema": json.dumps({"type": "record", "name": "Sale", "fields": fields})})
@@ -340,6 +341,43 @@ def an_avro_record_is_found_and_shown(setup: Setup) -> None:
             tab.audit(setup.screenshots and setup.screenshots / "decoded-records")
     finally:
         setup.cluster.logctl("topic", "delete", "sales", "--yes")
+
+
+def schemas_agree_with_logctl(setup: Setup) -> None:
+    cluster = setup.cluster
+    with setup.tab() as tab:
+        subjects = [(row["Subject"], row["Format"], row["Latest version"]) for row in tab.open("/schemas").table("Subjects")]
+        assert subjects == [(SUBJECT, "Avro", "1"), ("parcels-value", "Avro", "2")] and tab.stat("Versions") == "3"
+        tab.click("parcels-value")
+        ids = [version["id"] for version in cluster.json("schema", "versions", "parcels-value")]
+        assert [int(row["Schema ID"]) for row in tab.table("Versions")] == ids[::-1]
+        assert '"int"' in tab.text("#changes del") and '"long"' in tab.text("#changes ins")
+        tab.click("Version 1")
+        tab.click("Compare 2 with 1")
+        assert '"long"' in tab.text("#changes del")
+        tab.click(SUBJECT)
+        assert tab.text("h1") == SUBJECT and json.loads(tab.text("#schema pre")) == json.loads(cluster.shell(tab.command()))
+
+
+def each_viewer_needs_its_own_access_to_a_schema(setup: Setup) -> None:
+    cluster, records, parcel = setup.cluster, "/topics/parcels/records", {"id": 7, "carrier": "COURIER", "note": ""}
+    cluster.logctl("topic", "create", "parcels", "--partitions", 1)
+    try:
+        cluster.logctl("produce", "parcels", "--schema-registry", "cluster", given=json.dumps(parcel))
+        cluster.add_user("dora", "--consume", "parcels")
+        with setup.tab() as tab:
+            assert json.loads(tab.open(f"{records}/0/0").text("#value pre")) == json.loads(cluster.shell(tab.command())) == parcel
+        with setup.tab("dora") as tab:
+            assert "Shown as bytes" in tab.open(records).text() and "COURIER" not in tab.text()
+            assert not tab.open("/schemas").table("Subjects")
+            assert "permission" in tab.open("/schemas?subject=parcels-value").text("#notices")
+            cluster.logctl("acl", "allow", "User:dora", "--operation", "read", "--subject", "*")
+            tab.until("the record is decoded", lambda: "COURIER" in tab.open(records).text())
+            assert not tab.open("/schemas?subject=parcels-value").text("#notices") and tab.table("Versions")
+            cluster.logctl("acl", "delete", "--principal", "User:dora", "--subject", "*", "--yes")
+            tab.until("the record is no longer decoded", lambda: "Shown as bytes" in tab.open(records).text())
+    finally:
+        cluster.logctl("topic", "delete", "parcels", "--yes")
 
 
 def groups_agree_with_logctl(setup):
@@ -528,9 +566,9 @@ EVERYWHERE = [every_page_is_accessible_and_has_a_command, a_form_needs_its_token
               records_are_paged_in_both_directions, records_are_selected_by_position_and_content, odd_records_stay_text, groups_agree_with_logctl,
               transactions_agree_with_logctl, the_tree_locks_and_buckets_agree_with_logctl, topics_are_created_configured_and_deleted,
               a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed, configs_are_explained, charts_are_in_utc,
-              a_topic_lists_its_consumers_until_they_are_deleted, an_avro_record_is_found_and_shown]
+              a_topic_lists_its_consumers_until_they_are_deleted, an_avro_record_is_found_and_shown, schemas_agree_with_logctl]
 SECURED = [anonymous_visitors_get_only_the_login_page, a_reader_sees_only_what_its_acls_allow, a_reader_changes_nothing,
-           a_new_user_sees_only_the_topic_that_was_granted, an_administrator_cannot_lock_itself_out,
+           a_new_user_sees_only_the_topic_that_was_granted, an_administrator_cannot_lock_itself_out, each_viewer_needs_its_own_access_to_a_schema,
            users_acls_and_quotas_agree_with_logctl, a_deleted_users_live_tail_ends, the_console_works_behind_a_proxy_with_a_path_prefix]
 CORE = [every_page_is_accessible_and_has_a_command, anonymous_visitors_get_only_the_login_page, a_reader_changes_nothing, odd_records_stay_text,
         records_are_paged_in_both_directions, groups_agree_with_logctl, a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed,

@@ -5,6 +5,7 @@ use futures_util::future::BoxFuture;
 use logd_client_core::{Acl, ClientBuilder, Operation, ResourceKind, coordination};
 use logd_proto::rpc::internal::{admin, backup, mirror};
 use logd_proto::rpc::s3;
+use logd_schemas::RegistrySource;
 use serde::Serialize;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -51,6 +52,9 @@ pub trait Gateway: Send + Sync + 'static {
 
     /// Checks for Describe on the cluster, which every answer of [`Backend`] needs. A denial is audited under `api`.
     fn authorize_describe(&self, api: &'static str) -> Result<(), BackendError>;
+
+    /// This broker's schema registry, which authorizes each request. `None` unless `schema_registry.listen` is set.
+    fn schema_registry(&self) -> Option<Box<dyn RegistrySource>>;
 
     /// Checks the bucket's ACLs, like S3's ListObjects.
     fn objects(&self, query: ObjectQuery) -> Reply<'_, ObjectPage>;

@@ -38,6 +38,7 @@ pub(crate) fn page_with_status(
 ) -> Response {
     let features = viewer.features();
     let optional_sections = [
+        ("schemas", viewer.local_registry().is_some()),
         ("tree", features.tree),
         ("locks", features.tree),
         ("buckets", features.buckets),

@@ -65,6 +65,8 @@ impl OptionalService for ConsoleService {
             objects: s3.store().clone(),
             #[cfg(feature = "s3")]
             s3_admin: s3.admin(),
+            #[cfg(feature = "registry")]
+            registry: find_service(started).and_then(logd_registry::RegistryService::local),
             runtime: tokio::runtime::Handle::current(),
         });
         let site = site

@@ -6,7 +6,7 @@ use crate::history::{History, SAMPLE_INTERVAL, Sample};
 use crate::session::{ConnectionPool, Sessions};
 use logd_proto::rpc::internal::{admin, backup, mirror};
 use logd_proto::rpc::s3;
-use logd_schemas::Registry;
+use logd_schemas::{Registry, SharedDecoders};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,12 +26,15 @@ pub(crate) struct Caches {
     pub mirror_status: Cache<mirror::StatusResponse>,
     pub buckets: Cache<Vec<s3::Bucket>>,
     pub access_keys: Cache<Vec<s3::AccessKey>>,
+    /// For the schemas of this broker's own registry.
+    pub decoders: SharedDecoders,
 }
 
 pub(crate) struct ConsoleState {
     pub backend: Arc<dyn Backend>,
     /// The path prefix, followed by `/console`.
     pub base: String,
+    /// The registry at `console.schema_registry_url`.
     pub schema_registry: Option<Arc<Registry>>,
     pub caches: Caches,
     pub history: Mutex<History>,

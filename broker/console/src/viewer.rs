@@ -11,8 +11,9 @@ use http::request::Parts;
 use logd_client_core::{Acl, Client, Operation, ResourceKind, coordination};
 use logd_proto::rpc::internal::{admin, backup, mirror};
 use logd_proto::rpc::s3;
-use logd_schemas::Registry;
+use logd_schemas::{Registry, RegistrySource};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Exists only for a request that has passed the checks of `access`, including the CSRF check of a POST.
 #[derive(Clone)]
@@ -79,8 +80,24 @@ impl Viewer {
         self.state.backend.features()
     }
 
-    pub fn schema_registry(&self) -> Option<&Arc<Registry>> {
+    /// The registry at `console.schema_registry_url`, which all viewers share.
+    pub fn external_registry(&self) -> Option<&Arc<Registry>> {
         self.state.schema_registry.as_ref()
+    }
+
+    /// This broker's own registry, with the viewer's permissions.
+    pub fn local_registry(&self) -> Option<Box<dyn RegistrySource>> {
+        self.connections.gateway.schema_registry()
+    }
+
+    /// A client of [`Viewer::local_registry`] that remembers its answers, and therefore must not outlive the page.
+    pub fn local_decoders(&self, timeout: Duration) -> Option<Registry> {
+        let shared = self.state.caches.decoders.clone();
+        Some(Registry::with_source(
+            self.local_registry()?,
+            timeout,
+            Some(shared),
+        ))
     }
 
     pub fn topic_config_help(&self, name: &str) -> Option<ConfigHelp> {

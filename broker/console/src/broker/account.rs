@@ -14,6 +14,7 @@ use logd_network::authorizer::{Authorizer, Requester};
 use logd_proto::rpc::internal::backup::backup_server::Backup;
 use logd_proto::rpc::internal::mirror::mirror_server::Mirror;
 use logd_proto::scram::{Keys, Mechanism};
+use logd_schemas::RegistrySource;
 use logd_service::{ClientFactory, OperatorApi};
 use logd_zookeeper::server::{Credentials, Port};
 use std::net::SocketAddr;
@@ -38,6 +39,9 @@ pub struct ConsoleParts {
     pub backup: Option<Arc<dyn Backup>>,
     /// `None` unless `mirror.config_dir` is set.
     pub mirror: Option<Arc<dyn Mirror>>,
+    /// `None` unless `schema_registry.listen` is set.
+    #[cfg(feature = "registry")]
+    pub registry: Option<logd_registry::LocalRegistry>,
     /// The broker's runtime, which serves the connections to the tree.
     pub runtime: tokio::runtime::Handle,
     #[cfg(feature = "s3")]
@@ -242,6 +246,20 @@ impl Gateway for ConsoleGateway {
             true => Ok(()),
             false => Err(self.denied("Describe on the cluster")),
         }
+    }
+
+    #[cfg(feature = "registry")]
+    fn schema_registry(&self) -> Option<Box<dyn RegistrySource>> {
+        Some(Box::new(super::registry::ViewerRegistry {
+            registry: self.account.parts.registry.clone()?,
+            principal: self.account.principal.clone(),
+            address: self.address,
+        }))
+    }
+
+    #[cfg(not(feature = "registry"))]
+    fn schema_registry(&self) -> Option<Box<dyn RegistrySource>> {
+        None
     }
 
     #[cfg(feature = "s3")]

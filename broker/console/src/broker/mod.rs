@@ -5,6 +5,8 @@
 mod account;
 mod backend;
 mod login;
+#[cfg(feature = "registry")]
+mod registry;
 mod site;
 
 pub use account::ConsoleParts;

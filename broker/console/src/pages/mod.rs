@@ -9,6 +9,7 @@ mod mirrors;
 mod overview;
 mod payload;
 mod records;
+mod schemas;
 mod security;
 mod topics;
 mod transactions;
@@ -28,6 +29,7 @@ pub(crate) fn routes() -> Router {
     let rates = Arc::new(topics::TopicRates::default());
     Router::new()
         .merge(records::routes())
+        .merge(schemas::routes())
         .merge(groups::routes())
         .merge(transactions::routes())
         .merge(security::routes())

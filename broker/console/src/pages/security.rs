@@ -110,10 +110,11 @@ struct AclRow {
 impl AclRow {
     fn new(acl: Acl) -> AclRow {
         let (pattern, form) = (acl.pattern(), (&acl).into());
-        // The ACLs of the tree and of buckets are stored as those of topics such as `bucket:photos`.
+        // The ACLs of the tree, buckets and subjects are stored as those of topics such as `bucket:photos`.
         let (kind, pattern) = match (acl.kind, pattern.split_once(':')) {
             (ResourceKind::Topic, Some(("tree", path))) => ("tree", path),
             (ResourceKind::Topic, Some(("bucket", name))) => ("bucket", name),
+            (ResourceKind::Topic, Some(("subject", name))) => ("subject", name),
             (kind, _) => (kind.name(), pattern.as_str()),
         };
         AclRow {

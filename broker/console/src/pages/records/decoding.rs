@@ -1,4 +1,4 @@
-//! Decodes keys and values with the configured schema registry while a page scans records.
+//! Decodes keys and values while a page scans records, with the configured schema registry or else the broker's own.
 
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
@@ -32,6 +32,7 @@ impl Attempts {
 /// Lives for one page.
 pub(super) struct Decoding {
     registry: Option<Arc<Registry>>,
+    is_local: bool,
     key_subject: String,
     value_subject: String,
     runtime: Handle,
@@ -45,8 +46,12 @@ impl Decoding {
     /// The formats Text and Hex show the stored bytes.
     pub fn new(viewer: &Viewer, topic: &str, format: Format) -> Arc<Decoding> {
         let decodes = matches!(format, Format::Auto | Format::Json);
+        let external = viewer.external_registry();
+        // It gives up before the page does, so that the page can show the registry's reason.
+        let local = || viewer.local_decoders(SOURCE_TIMEOUT * 9 / 10).map(Arc::new);
         Arc::new(Decoding {
-            registry: viewer.schema_registry().filter(|_| decodes).cloned(),
+            registry: external.cloned().or_else(local).filter(|_| decodes),
+            is_local: external.is_none(),
             key_subject: format!("{topic}-key"),
             value_subject: format!("{topic}-value"),
             runtime: Handle::current(),
@@ -136,7 +141,13 @@ impl Decoding {
         self.deadline
             .get()
             .and(self.registry.as_deref())
-            .map(Registry::url)
+            .map(|registry| {
+                if self.is_local {
+                    "cluster"
+                } else {
+                    registry.url()
+                }
+            })
     }
 
     pub fn report(&self, notices: &Notices) {

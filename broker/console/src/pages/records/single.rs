@@ -141,7 +141,7 @@ pub(super) async fn page(
     if query.get("produced").is_some() {
         notices.success("The record was produced.");
     }
-    let has_registry = viewer.schema_registry().is_some();
+    let has_registry = viewer.external_registry().is_some() || viewer.local_registry().is_some();
     let context = values! { name, notices, command, format, has_registry, record => record.view(format, &DETAIL) };
     render::page(&viewer, "record.html", context)
 }
