@@ -104,7 +104,7 @@ pub fn free_base_port() -> u16 {
     let mut reserved = RESERVED.lock().expect("no panic while it is held");
     let first = (std::process::id() % 1_000) as usize * usize::from(NODES);
     for base in BASES.cycle().skip(first).take(BASES.len()) {
-        let of_node = |n| [n, 552 + 10 * n, 553 + 10 * n, 554 + 10 * n, 555 + 10 * n];
+        let of_node = |n: u16| (552..=556).map(move |port| port + 10 * n).chain([n]);
         let ports: Vec<u16> = (0..NODES).flat_map(of_node).map(|at| base + at).collect();
         if ports
             .iter()

@@ -8,17 +8,17 @@ use crate::cluster::Cluster;
 use crate::ended::Ended;
 use crate::objects::{until, without_aws_variables};
 
-type Environment = BTreeMap<String, String>;
+pub type Environment = BTreeMap<String, String>;
 
 /// The variables of the `export` lines that `dev up` prints.
-fn exported(up: &Ended) -> Environment {
+pub fn exported(up: &Ended) -> Environment {
     let lines = up.code(0).out.lines();
     let exports = lines.filter_map(|line| line.strip_prefix("  export "));
     let pairs = exports.flat_map(|line| line.split(' ').filter_map(|word| word.split_once('=')));
     pairs.map(|(a, b)| (a.to_owned(), b.to_owned())).collect()
 }
 
-fn run(cluster: &Cluster, environment: &Environment, line: &str) -> Ended {
+pub fn run(cluster: &Cluster, environment: &Environment, line: &str) -> Ended {
     let words: Vec<_> = line.split(' ').collect();
     let mut command = Command::new(env!("CARGO_BIN_EXE_logctl"));
     let child = without_aws_variables(&mut command)
