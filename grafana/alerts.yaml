@@ -382,6 +382,30 @@ groups:
           description: "Uploads are refused when a partition of __object_index reaches 2 GiB. `logctl bucket list` shows which buckets have the most objects."
           runbook: "docs/alerts.md#logdobjectindexlarge"
 
+      # A failover stays in the range for two minutes.
+      - alert: LogdSchemaRegistryRequestsFailing
+        expr: >-
+          (
+            sum by (job) (rate(logd_schema_registry_requests_total{job="logd",status=~"5.."}[2m]))
+            /
+            sum by (job) (rate(logd_schema_registry_requests_total{job="logd"}[2m]))
+          ) > 0.05
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of schema registry requests fail with a server error"
+          description: "Serializers may be unable to register or read schemas. `logctl schema status` prints the reason."
+          runbook: "docs/alerts.md#logdschemaregistryrequestsfailing"
+
+      - alert: LogdSchemaRegistryNearLimit
+        expr: max by (job) (logd_schema_registry_usage_ratio{job="logd"}) > 0.8
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The schema registry is at {{ $value | humanizePercentage }} of its limit"
+          description: "New schemas are refused at the limit. `logctl schema status` shows the number of versions and their size."
+          runbook: "docs/alerts.md#logdschemaregistrynearlimit"
+
       - alert: LogdRemoteUploadLag
         expr: logd_remote_upload_lag_seconds{job="logd"} > logd_remote_upload_interval_seconds{job="logd"} + 900
         for: 5m

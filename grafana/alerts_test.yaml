@@ -411,6 +411,40 @@ tests:
               description: "Uploads are refused when a partition of __object_index reaches 2 GiB. `logctl bucket list` shows which buckets have the most objects."
               runbook: docs/alerts.md#logdobjectindexlarge
 
+  - name: the schema registry fails over while it refuses incompatible schemas, and later has no leader
+    interval: 1m
+    input_series:
+      - { series: 'logd_schema_registry_requests_total{job="logd",instance="a",status="200"}', values: "0+60x25" }
+      - { series: 'logd_schema_registry_requests_total{job="logd",instance="a",status="409"}', values: "0+30x25" }
+      - { series: 'logd_schema_registry_requests_total{job="logd",instance="a",status="500"}', values: "0 0 50x8 80+30x14" }
+    alert_rule_test:
+      - { alertname: LogdSchemaRegistryRequestsFailing, eval_time: 4m }
+      - { alertname: LogdSchemaRegistryRequestsFailing, eval_time: 9m }
+      - alertname: LogdSchemaRegistryRequestsFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: logd, severity: critical }
+            exp_annotations:
+              summary: "25% of schema registry requests fail with a server error"
+              description: "Serializers may be unable to register or read schemas. `logctl schema status` prints the reason."
+              runbook: docs/alerts.md#logdschemaregistryrequestsfailing
+
+  - name: the schema registry grows towards its limit, and its coordinator moves
+    interval: 1m
+    input_series:
+      - { series: 'logd_schema_registry_usage_ratio{job="logd",instance="a"}', values: "0.5x19 0.9x9 0x10" }
+      - { series: 'logd_schema_registry_usage_ratio{job="logd",instance="b"}', values: "0x29 0.9x10" }
+    alert_rule_test:
+      - { alertname: LogdSchemaRegistryNearLimit, eval_time: 19m }
+      - alertname: LogdSchemaRegistryNearLimit
+        eval_time: 38m
+        exp_alerts:
+          - exp_labels: { job: logd, severity: warning }
+            exp_annotations:
+              summary: "The schema registry is at 90% of its limit"
+              description: "New schemas are refused at the limit. `logctl schema status` shows the number of versions and their size."
+              runbook: docs/alerts.md#logdschemaregistrynearlimit
+
   - name: an object is found damaged before the first scrape, and its loss is acknowledged later
     interval: 1m
     input_series:

@@ -28,7 +28,7 @@ OF_PROMETHEUS = {"up": set()}
 TARGET_LABELS = {"job", "instance"}
 # More than the traffic below needs at a time; one connection beyond it is refused, and counted.
 CONNECTIONS_MAX = 10
-OPTIONAL_ROWS = {"ZooKeeper", "S3", "Tiered storage", "Mirroring"}
+OPTIONAL_ROWS = {"ZooKeeper", "S3", "Tiered storage", "Mirroring", "Schema registry"}
 
 
 # --- what the files ask for ----------------------------------------------------------------------------------------
@@ -220,6 +220,11 @@ def create_link(source: brokers.Logd, target: brokers.Logd) -> None:
     Logctl(pathlib.Path(target.binary).with_name("logctl"), "-b", target.bootstrap, timeout=DEADLINE).output("mirror", "create", "old")
 
 
+def register_schema(broker: brokers.Logd) -> None:
+    logctl = Logctl(pathlib.Path(broker.binary).with_name("logctl"), "-b", broker.bootstrap, "--timeout", f"{DEADLINE}s", timeout=2 * DEADLINE)
+    logctl.output("schema", "register", "seen-value", "-", "--type", "avro", given='"string"')
+
+
 def settled_names(admin, within=20):
     """What is exposed as soon as all that is asked for is, or at the end: some is sampled every few seconds only."""
     wanted = {name for _, expression in queries() for name, _ in promql.reads(expression)[0]} - OF_PROMETHEUS.keys()
@@ -259,7 +264,7 @@ def check_alerts(report, prometheus, exposed):
 
 
 def check_services(report, prometheus, source):
-    """The panels count mirrors, share groups and the bucket. Stops the mirror's source."""
+    """The panels count mirrors, share groups, schemas and the bucket. Stops the mirror's source."""
     panels = dict(queries())
     [health] = (expression for where, expression in panels.items() if where.endswith(": Health A"))
 
@@ -270,6 +275,7 @@ def check_services(report, prometheus, source):
         expect('logd_topic_records_total{topic="mirrored"} == 1')
         expect('logd_groups_by_type{type="share"} == 1')
         expect('logd_topic_size_bytes{topic="seen",tier="remote"} > 0')
+        expect("logd_schema_registry_versions == 1")
         expect(f"({health}) == 0")
         source.stop()
         expect(f"({health}) == 1")
@@ -303,6 +309,7 @@ def check_one_broker(report, binaries, options):
     s3, s3_key = free_port(), authority.folder / "s3.key"
     s3_key.write_text("k" * 32)
     settings |= {"LOGD_S3__LISTEN": f"{HOST}:{s3}", "LOGD_S3__KEY_FILE": str(s3_key)}
+    settings |= {"LOGD_SCHEMA_REGISTRY__LISTEN": f"{HOST}:{free_port()}"}
     bucket = pathlib.Path(options.scratch).resolve() / "dashboards-bucket"
     bucket.mkdir()
     settings |= {"LOGD_REMOTE__URL": bucket.as_uri(), "LOGD_REMOTE__UPLOAD_INTERVAL_MS": "1000"}
@@ -314,6 +321,7 @@ def check_one_broker(report, binaries, options):
         admin = admin_address(broker)
         until(30, "the tree has a leader", lambda: zookeeper_mode(zookeeper))
         until(30, "an object is stored", lambda: s3_put(s3, "/seen") and s3_put(s3, "/seen/object", b"value"))
+        register_schema(broker)
         with Traffic(broker), Prometheus(binaries, broker.home, [admin]) as prometheus:
             until(10, "the traffic is counted", lambda: "refused_total{" in get(f"http://{admin}/metrics"))
             exposed = settled_names(admin)
