@@ -11,6 +11,9 @@ use uuid::Uuid;
 
 const AVRO: &str = "AVRO";
 
+/// A property of the metadata that repeats the version's number. It is no part of a schema's identity.
+pub const VERSION_PROPERTY: &str = "confluent:version";
+
 /// In a request, the newest version of a subject.
 pub const LATEST: i32 = -1;
 
@@ -137,6 +140,10 @@ impl SchemaDefinition {
         }
     }
 
+    pub fn is_inlinable(&self) -> bool {
+        self.schema_type == AVRO && !self.references.is_empty()
+    }
+
     pub fn format(&self) -> Result<Format, String> {
         match self.schema_type.as_str() {
             AVRO => Ok(Format::Avro),
@@ -155,11 +162,16 @@ impl SchemaDefinition {
             let target = format!("{}/{}", reference.subject, reference.version);
             references.insert(reference.name.clone(), target.into());
         }
+        let mut metadata = without_defaults(&self.metadata);
+        let has_version = !self.metadata["properties"][VERSION_PROPERTY].is_null();
+        if has_version && metadata == object(Vec::new()) {
+            metadata = Value::Null;
+        }
         let mut parts = Value::Array(vec![
             self.schema_type.as_str().into(),
             text.into(),
             Value::Object(references),
-            without_defaults(&self.metadata),
+            metadata,
             without_defaults(&self.rule_set),
         ]);
         parts.sort_all_objects();
@@ -244,6 +256,7 @@ fn without_defaults(value: &Value) -> Value {
             let mut kept = Vec::new();
             for (name, value) in fields {
                 match without_defaults(value) {
+                    _ if name == VERSION_PROPERTY => {}
                     Value::Bool(false) => {}
                     Value::Array(items) if items.is_empty() => {}
                     Value::Object(fields) if fields.is_empty() => {}

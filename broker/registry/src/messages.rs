@@ -64,6 +64,9 @@ pub enum IndexKey {
     /// Another registry wrote the version, so the fingerprint of its normalized form is unknown.
     #[prost(message, tag = "5")]
     Adopted(()),
+    /// An Avro schema with references, which clients may also send with those types defined in place.
+    #[prost(message, tag = "11")]
+    Inlinable(()),
 }
 
 impl IndexKey {
@@ -76,7 +79,7 @@ impl IndexKey {
 #[derive(Clone, prost::Message)]
 pub struct Scan {
     /// `None` selects all.
-    #[prost(oneof = "IndexKey", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "IndexKey", tags = "1, 2, 3, 4, 5, 11")]
     pub index: Option<IndexKey>,
     #[prost(string, tag = "6")]
     pub subject_prefix: String,

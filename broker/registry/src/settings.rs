@@ -19,7 +19,8 @@ const UNSUPPORTED: [&str; 9] = [
 pub fn unsupported_setting(config: &Value) -> Option<&'static str> {
     UNSUPPORTED.into_iter().find(|name| {
         let value = &config[*name];
-        !(value.is_null() || *value == false || *value == "")
+        let is_default = *name == "compatibilityPolicy" && *value == "STRICT";
+        !(is_default || value.is_null() || *value == false || *value == "")
     })
 }
 

@@ -1,5 +1,6 @@
 //! A broker's responses to lookups by ID or GUID. A schema never changes, so an entry expires only to notice its deletion.
 
+use super::route::OutputFormat;
 use crate::messages::IndexKey;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -15,8 +16,7 @@ const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 
 const ALLOCATION_OVERHEAD: usize = 64;
 
-/// The schema, and whether `format=serialized` was requested.
-pub type CacheKey = (IndexKey, bool);
+pub type CacheKey = (IndexKey, OutputFormat);
 
 pub struct CachedSchema {
     /// Those that have the schema. Reading it needs a permission on one of them.
@@ -98,7 +98,7 @@ mod tests {
     fn one_request_at_a_time_renews_an_expired_entry() {
         let (cache, key, start) = (
             SchemaCache::default(),
-            (IndexKey::Id(1), false),
+            (IndexKey::Id(1), OutputFormat::Stored),
             Instant::now(),
         );
         cache.set(key.clone(), schema(1), start);
@@ -116,7 +116,7 @@ mod tests {
         let (cache, large) = (SchemaCache::default(), schema(1 << 20));
         for id in 0..300 {
             cache.set(
-                (IndexKey::Id(id % 100), false),
+                (IndexKey::Id(id % 100), OutputFormat::Stored),
                 large.clone(),
                 Instant::now(),
             );

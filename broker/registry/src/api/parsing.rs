@@ -10,6 +10,7 @@ use logd_schemas::{ParsedSchema, Schema};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
+type Parse = fn(&Schema) -> Result<ParsedSchema, logd_schemas::Error>;
 type Job = Box<dyn FnOnce(ParsedSchema) -> Vec<String> + Send>;
 
 /// A valid schema with all that it refers to.
@@ -35,11 +36,28 @@ impl SchemaParser {
     }
 
     pub async fn validate(&self, definition: &SchemaDefinition) -> Result<ValidSchema> {
+        self.validate_with(definition, ParsedSchema::parse).await
+    }
+
+    /// Makes an Avro schema define its referenced types itself. Returns the normalized form of the result.
+    pub async fn inline(&self, definition: &mut SchemaDefinition) -> Result<String> {
+        let inlined = self
+            .validate_with(definition, ParsedSchema::parse_resolved)
+            .await?;
+        (definition.text, definition.references) = (inlined.text, Vec::new());
+        Ok(inlined.normalized)
+    }
+
+    async fn validate_with(
+        &self,
+        definition: &SchemaDefinition,
+        parse: Parse,
+    ) -> Result<ValidSchema> {
         let resolved = self.resolve(definition).await?;
         let job =
             |parsed: ParsedSchema| vec![parsed.text().to_owned(), parsed.normalized().to_owned()];
         let [text, normalized] = self
-            .run(resolved.clone(), Box::new(job))
+            .run(resolved.clone(), parse, Box::new(job))
             .await?
             .try_into()
             .unwrap_or_default();
@@ -57,7 +75,11 @@ impl SchemaParser {
         }
         let job = |parsed: ParsedSchema| Vec::from_iter(parsed.serialized());
         Ok(self
-            .run(self.resolve(definition).await?, Box::new(job))
+            .run(
+                self.resolve(definition).await?,
+                ParsedSchema::parse,
+                Box::new(job),
+            )
             .await?
             .pop())
     }
@@ -101,7 +123,8 @@ impl SchemaParser {
             }
             found
         };
-        self.run(new.resolved.clone(), Box::new(job)).await
+        self.run(new.resolved.clone(), ParsedSchema::parse, Box::new(job))
+            .await
     }
 
     async fn resolve(&self, definition: &SchemaDefinition) -> Result<Arc<Schema>> {
@@ -121,14 +144,12 @@ impl SchemaParser {
         Ok(Arc::new(resolver.finish()))
     }
 
-    async fn run(&self, schema: Arc<Schema>, job: Job) -> Result<Vec<String>> {
+    async fn run(&self, schema: Arc<Schema>, parse: Parse, job: Job) -> Result<Vec<String>> {
         let thread = self.threads.clone().acquire_owned().await;
         let finished = tokio::task::spawn_blocking(move || {
             // Held by the thread, which goes on if the request times out.
             let _thread = thread;
-            ParsedSchema::parse(&schema)
-                .map(job)
-                .map_err(|error| error.to_string())
+            parse(&schema).map(job).map_err(|error| error.to_string())
         });
         let finished = finished
             .await

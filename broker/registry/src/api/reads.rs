@@ -2,7 +2,7 @@
 
 use super::cache::CachedSchema;
 use super::context::{RequestContext, json_body, parse_body};
-use super::route::without_context;
+use super::route::{OutputFormat, without_context};
 use crate::definition::{LATEST, SchemaDefinition};
 use crate::error::{ApiError, ErrorCode, Result};
 use crate::limits::REQUEST_TIMEOUT;
@@ -20,25 +20,28 @@ pub fn schema_not_found() -> ApiError {
     ErrorCode::SchemaNotFound.with("Schema not found")
 }
 
-fn wants_descriptor(context: &RequestContext) -> bool {
-    context.query.text("format") == "serialized"
-}
-
 /// The fields that all versions with one ID have in common.
 async fn schema_json(context: &RequestContext, version: &SchemaVersion) -> Result<Value> {
     let record = version.record()?;
-    let definition =
+    let mut definition =
         SchemaDefinition::from_json(&record).map_err(|why| version.unreadable(&why))?;
-    if context.query.text("format") == "resolved" && !definition.references.is_empty() {
-        return Err(ErrorCode::NotPermitted
-            .with("format=resolved is not supported; request the references instead."));
-    }
+
     let mut json = definition.to_json();
     json["guid"] = definition.guid(&record).into();
-    if wants_descriptor(context)
-        && let Some(descriptor) = context.api.parser.serialize(&definition).await?
-    {
-        json["schema"] = descriptor.into();
+    let parser = &context.api.parser;
+    match context.query.format() {
+        OutputFormat::Serialized => {
+            json["schema"] = parser
+                .serialize(&definition)
+                .await?
+                .unwrap_or(definition.text)
+                .into();
+        }
+        OutputFormat::Resolved if definition.is_inlinable() => {
+            parser.inline(&mut definition).await?;
+            json["schema"] = definition.text.into();
+        }
+        OutputFormat::Resolved | OutputFormat::Stored => {}
     }
     Ok(json)
 }
@@ -106,12 +109,10 @@ pub async fn latest_with_metadata(context: &RequestContext, subject: &str) -> Re
 /// Consumers depend on this request, so a cached schema is served while the coordinator is unavailable.
 pub async fn schema(context: &RequestContext, index: &IndexKey) -> Result<Bytes> {
     without_context(&context.query.text("subject"))?;
-    let format = context.query.text("format");
-    let key = (index.clone(), format == "serialized");
+    let key = (index.clone(), context.query.format());
     let cached = context.api.cache.get(&key, Instant::now());
     // A subject that the caller may read can be newer than the entry.
-    let cached = cached
-        .filter(|(schema, _)| format != "resolved" && readable_subject(context, schema).is_some());
+    let cached = cached.filter(|(schema, _)| readable_subject(context, schema).is_some());
     let schema = match cached {
         Some((schema, false)) => schema,
         expired => Box::pin(renew(context, index, expired.map(|(schema, _)| schema))).await?,
@@ -150,7 +151,7 @@ async fn renew(
     {
         Err(error) if !error.is(ErrorCode::SchemaNotFound) => expired.ok_or(error),
         fetched => {
-            let key = (index.clone(), wants_descriptor(context));
+            let key = (index.clone(), context.query.format());
             context
                 .api
                 .cache

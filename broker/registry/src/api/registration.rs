@@ -20,16 +20,16 @@ use serde_json::Value;
 pub async fn look_up(context: &RequestContext, subject: &str, body: &[u8]) -> Result<Bytes> {
     context.authorize(Read, Some(subject))?;
     let with_deleted = context.query.flag("deleted");
-    context
+    let latest = context
         .api
         .client
         .version(subject, LATEST, with_deleted)
         .await?;
     let mut submitted = SubmittedSchema::read(context, subject, body).await?;
     (submitted.id, submitted.version) = (None, None);
-    let mut found = submitted.find(false).await?;
-    if found.is_none() && with_deleted {
-        found = submitted.find(true).await?;
+    let mut found = submitted.find_preferring_live(with_deleted).await?;
+    if found.is_none() && submitted.inherit(latest.definition()?).await? {
+        found = submitted.find_preferring_live(with_deleted).await?;
     }
     Ok(json_body(
         &version_json(context, &found.ok_or_else(schema_not_found)?).await?,
@@ -60,9 +60,13 @@ pub async fn check(
         context.query.flag("verbose"),
     );
     let mut submitted = SubmittedSchema::read(context, subject, body).await?;
-    let messages = submitted
+    let messages = match submitted
         .incompatibilities(level, earlier, version.is_none())
-        .await?;
+        .await
+    {
+        Err(error) if verbose && error.is(ErrorCode::InvalidSchema) => vec![error.message],
+        messages => messages?,
+    };
     Ok(json_body(&object(vec![
         ("is_compatible", messages.is_empty().into()),
         ("messages", verbose.then(|| Value::from(messages)).into()),
@@ -174,6 +178,13 @@ impl<'a> SubmittedSchema<'a> {
         Ok(self.valid.insert(valid))
     }
 
+    async fn find_preferring_live(&mut self, with_deleted: bool) -> Result<Option<SchemaVersion>> {
+        match self.find(false).await? {
+            None if with_deleted => self.find(true).await,
+            found => Ok(found),
+        }
+    }
+
     /// The subject's last version with this text, or else with an equivalent one.
     async fn find(&mut self, with_deleted: bool) -> Result<Option<SchemaVersion>> {
         let exact = self.definition.fingerprint(&self.definition.text);
@@ -195,7 +206,12 @@ impl<'a> SubmittedSchema<'a> {
                 return Ok(found);
             }
         }
-        Ok(None)
+        if !self.references.is_empty() {
+            return Ok(None);
+        }
+        // Java's serializer sends the whole schema of a generated class, also if it was registered with references.
+        self.find_in(IndexKey::Inlinable(()), Some(&normalized), with_deleted)
+            .await
     }
 
     /// With a fingerprint, each version of the index is parsed and compared with it.
@@ -205,7 +221,7 @@ impl<'a> SubmittedSchema<'a> {
         fingerprint: Option<&str>,
         with_deleted: bool,
     ) -> Result<Option<SchemaVersion>> {
-        let api = &self.context.api;
+        let (api, inlines) = (&self.context.api, index == IndexKey::Inlinable(()));
         let scan = Scan {
             index: Some(index),
             with_deleted,
@@ -218,9 +234,17 @@ impl<'a> SubmittedSchema<'a> {
                 continue;
             }
             if let Some(fingerprint) = fingerprint {
-                let definition = version.definition()?;
-                match api.parser.validate(&definition).await {
-                    Ok(valid) if definition.fingerprint(&valid.normalized) == fingerprint => {}
+                let mut definition = version.definition()?;
+                let normalized = match inlines {
+                    true => api.parser.inline(&mut definition).await,
+                    false => api
+                        .parser
+                        .validate(&definition)
+                        .await
+                        .map(|valid| valid.normalized),
+                };
+                match normalized {
+                    Ok(normalized) if definition.fingerprint(&normalized) == fingerprint => {}
                     Err(error) if !error.is(ErrorCode::InvalidSchema) => return Err(error),
                     _ => continue,
                 }

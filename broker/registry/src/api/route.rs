@@ -199,6 +199,16 @@ fn schema_id(segment: &str) -> Result<IndexKey> {
     id.map_err(|_| ErrorCode::SchemaNotFound.with(format!("Schema {segment:.40} not found")))
 }
 
+/// The parameter `format`. A schema of another type is returned as it is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum OutputFormat {
+    Stored,
+    /// Protobuf as a descriptor in base64.
+    Serialized,
+    /// Avro with its referenced types defined in place.
+    Resolved,
+}
+
 /// The query string.
 pub struct Query(pub String);
 
@@ -210,6 +220,14 @@ impl Query {
 
     pub fn text(&self, name: &'static str) -> Cow<'_, str> {
         self.all(name).next().unwrap_or_default()
+    }
+
+    pub fn format(&self) -> OutputFormat {
+        match &*self.text("format") {
+            "serialized" => OutputFormat::Serialized,
+            "resolved" => OutputFormat::Resolved,
+            _ => OutputFormat::Stored,
+        }
     }
 
     /// Python's clients send `True`.

@@ -4,7 +4,7 @@ use super::ids::LogOrigin;
 use super::queries;
 use super::records::{FINGERPRINT_FIELD, RecordKey};
 use super::state::RegistryState;
-use crate::definition::{LATEST, SchemaDefinition, object, parse_object};
+use crate::definition::{LATEST, SchemaDefinition, VERSION_PROPERTY, object, parse_object};
 use crate::error::{ApiError, ErrorCode, Result};
 use crate::limits::{RECORD_BYTES_MAX, SETTINGS_MAX, TOTAL_BYTES_MAX, VERSIONS_MAX};
 use crate::messages::{
@@ -129,6 +129,9 @@ impl ChangePlan<'_> {
             });
         }
         let version = self.new_version(subject, wanted)?;
+        if wanted.id.is_none() && !record["metadata"]["properties"][VERSION_PROPERTY].is_null() {
+            record["metadata"]["properties"][VERSION_PROPERTY] = version.to_string().into();
+        }
         let mut counter = state.counter(self.origin);
         let id = match (same_schema, wanted.id) {
             (Some(same), _) => {

@@ -299,5 +299,8 @@ fn index_keys(id: i32, record: &Value) -> Result<Vec<Option<IndexKey>>, String> 
             reference.version,
         )));
     }
+    if definition.is_inlinable() {
+        keys.push(Some(IndexKey::Inlinable(())));
+    }
     Ok(keys)
 }

@@ -219,6 +219,29 @@ async fn references_and_rules_stay_with_their_schemas() {
 }
 
 #[tokio::test]
+async fn a_lookup_finds_a_schema_without_its_metadata_and_with_its_references_inlined() {
+    let (_broker, registry) = Registry::start();
+    registry.register("item", &record(&["x"])).await;
+    let list = json!({
+        "schema": r#"{"type": "array", "items": "R"}"#,
+        "references": [{"name": "R", "subject": "item", "version": 1}],
+        "metadata": {"properties": {"owner": "shop", "confluent:version": "0"}},
+    });
+    let id = registry.register("a", &list).await;
+    let resolved = registry.call("GET /schemas/ids/2?format=resolved").await;
+    assert_eq!(resolved["metadata"]["properties"]["confluent:version"], "1");
+    let inlined = json!({"schema": resolved["schema"]});
+    for schema in [
+        &list,
+        &with(list.clone(), "metadata", Value::Null),
+        &inlined,
+    ] {
+        assert_eq!(registry.send("POST /subjects/a", schema).await["id"], id);
+        assert_eq!(registry.register("a", schema).await, id);
+    }
+}
+
+#[tokio::test]
 async fn bad_requests_get_the_apis_errors_and_store_nothing() {
     let (_broker, mut registry) = Registry::start();
     let documented = |bytes: usize| json!({"schema": json!({"type": "fixed", "name": "F", "size": 1, "doc": "x".repeat(bytes)}).to_string()});
