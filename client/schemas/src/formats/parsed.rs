@@ -58,6 +58,15 @@ impl ParsedSchema {
         &self.normalized
     }
 
+    /// Equal only if records of one [`text`](Self::text) can be read with the other. That is the normalized form, unless
+    /// normalizing changes the index of a Protobuf message.
+    pub fn identity(&self) -> String {
+        match &self.model {
+            Model::Protobuf(schema) => self.normalized.clone() + &schema.shifted_messages,
+            _ => self.normalized.clone(),
+        }
+    }
+
     /// The `FileDescriptorProto` of a Protobuf schema, in base64.
     pub fn serialized(&self) -> Option<String> {
         match &self.model {

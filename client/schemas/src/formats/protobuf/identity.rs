@@ -16,6 +16,8 @@ pub(in crate::formats) struct ProtobufSchema {
     pub(super) public_imports: Vec<String>,
     /// Unlike `file`, it has all options and services.
     descriptor: Vec<u8>,
+    /// Names the messages whose indexes are shifted by declared map entries. The normalized form has none.
+    pub shifted_messages: String,
 }
 
 impl ProtobufSchema {
@@ -45,6 +47,7 @@ impl ProtobufSchema {
                 file,
                 public_imports,
                 descriptor,
+                shifted_messages: shifted_messages("", &written.message_type),
             },
             [schema.text, normalized],
         ))
@@ -53,6 +56,28 @@ impl ProtobufSchema {
     pub fn serialized(&self) -> String {
         STANDARD.encode(&self.descriptor)
     }
+}
+
+/// `messages` are parsed but not compiled, so a declared entry still has its option as it was written.
+fn shifted_messages(scope: &str, messages: &[DescriptorProto]) -> String {
+    let (mut found, mut entries) = (String::new(), 0);
+    for message in messages {
+        let options = message.options.as_ref();
+        let mut written = options
+            .iter()
+            .flat_map(|options| &options.uninterpreted_option);
+        if written.any(|option| matches!(&option.name[..], [name] if name.name_part == "map_entry"))
+        {
+            entries += 1;
+        } else if !options.is_some_and(|options| options.map_entry()) {
+            let name = format!("{scope}.{}", message.name());
+            if entries > 0 {
+                found += &format!("// {name} follows {entries}\n");
+            }
+            found += &shifted_messages(&name, &message.nested_type);
+        }
+    }
+    found
 }
 
 fn check_tokens(text: &str, schema: &Schema) -> Result<(), String> {
