@@ -114,7 +114,7 @@ fn is_loopback(address: &str) -> bool {
 pub fn failure(error: Error) -> Failure {
     match error {
         Error::Unreachable(message) => Failure::new(Exit::Unreachable, message)
-            .hint("check that the registry is running and that --schema-registry has its URL"),
+            .hint("check that the registry is running and that --schema-registry has its URL; for the brokers' own, run `logctl cluster health`"),
         Error::Refused(message) | Error::Forbidden(message) => Failure::new(Exit::Failed, message)
             .hint("--help lists the --schema-registry-* options for credentials and certificates"),
         Error::NotFound(message) => Failure::not_found(message),

@@ -5,6 +5,7 @@ use std::fs;
 use crate::cluster::Cluster;
 use crate::dev_s3::{exported, run};
 use crate::ended::Ended;
+use crate::objects::until;
 
 #[test]
 fn a_secured_registry_takes_the_kafka_login_checks_acls_and_survives_a_broker() {
@@ -28,9 +29,11 @@ fn a_secured_registry_takes_the_kafka_login_checks_acls_and_survives_a_broker() 
         ))
     };
     Ended::showing("[]", || ann("schema list -o json"));
-    ann("schema show orders-value")
-        .code(1)
-        .says("an ACL is missing");
+    until("a broker that knows the user denies the subject", || {
+        ann("schema show orders-value")
+            .err
+            .contains("an ACL is missing")
+    });
     let allow = "acl allow User:ann --operation read --subject=orders-value";
     Ended::showing(allow, || admin("security denied"));
     admin(allow).code(0);

@@ -44,6 +44,9 @@ fn register(broker: &Broker, subject: &str, id_type: &str) -> Ended {
 #[test]
 fn versions_are_registered_checked_shown_and_deleted() {
     let broker = &start();
+    schema(broker, "adopt")
+        .code(1)
+        .says("topic describe _schemas");
     let check = |id_type| run(broker, "schema check a/b? -", &order(id_type));
     check("int").code(0).says("nothing to compare with");
     for (id_type, number) in [("int", 1), ("long", 2), ("long", 2)] {

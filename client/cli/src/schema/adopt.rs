@@ -7,7 +7,7 @@ use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Out, Shown, Table};
 use serde::{Deserialize, Serialize};
 
-use super::client::RegistryClient;
+use super::client::{NOT_PERMITTED, RegistryClient};
 
 /// A broker takes up to two minutes, and one attempt gets half of the time.
 pub const TIMEOUT: Duration = Duration::from_secs(300);
@@ -76,7 +76,13 @@ pub async fn run(out: Out, client: &RegistryClient, options: Adopt) -> Result<Ex
         true => client.change("POST", &path, "").await?,
         false => client.send("POST", &path, "").await?,
     };
-    let report: Report = reply.json()?;
+    let report: Report =
+        reply
+            .json()
+            .map_err(|failure| match reply.has_code(&[NOT_PERMITTED]) {
+                true => failure.hint("`logctl topic describe _schemas` shows the topic"),
+                false => failure,
+            })?;
     out.show(&report)?;
     let has = |severity: &str| {
         report

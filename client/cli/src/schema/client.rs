@@ -23,7 +23,7 @@ pub const VERSION_SOFT_DELETED: u32 = 40406;
 pub const NO_SUBJECT_COMPATIBILITY: u32 = 40408;
 pub const NO_SUBJECT_MODE: u32 = 40409;
 const INVALID_SCHEMA: u32 = 42201;
-const NOT_PERMITTED: u32 = 42205;
+pub const NOT_PERMITTED: u32 = 42205;
 const STILL_REFERENCED: u32 = 42206;
 
 pub fn subject_path(subject: &str) -> String {
@@ -159,7 +159,7 @@ impl Reply {
             ),
             (_, NOT_PERMITTED) => (
                 Exit::Failed,
-                "`logctl schema mode` shows and changes the mode",
+                "`logctl schema mode` shows the mode, and `logctl schema status` the limits",
             ),
             (_, STILL_REFERENCED) => (Exit::Failed, "first delete the schemas that refer to it"),
             _ => return Err(Failure::new(Exit::Failed, message)),
