@@ -273,7 +273,7 @@ def odd_records_stay_text(setup):
     with setup.tab() as tab:
         hostile, binary, tombstone, empty, markup, avro = tab.open("/topics/oddities/records?order=oldest").table("Records")
         assert hostile["Key"] == in_value and hostile["Value"].startswith(in_value) and hostile["Value"].endswith("null=null")
-        assert (binary["Key"], binary["Value"]) == ("00 00 00 07", BINARY.hex(" "))
+        assert (binary["Key"], binary["Value"]) == ("00 00 00 07", BINARY.hex(" ") + f"Shown as bytes: the registry has no schema {0x01020304}.")
         assert (tombstone["Value"], empty["Key"], empty["Value"]) == ("tombstone", "null", "empty")
         assert json.loads(markup["Value"]) == {MARKUP: ["</span></td>", 12345678901234567890123]}
         assert avro["Value"].startswith("schema id 42 00 ") and "the registry has no schema 42" in tab.open("/topics/oddities/records/0/5").text("#value")
