@@ -181,6 +181,20 @@ fn a_descriptor_keeps_its_message_indexes() {
 }
 
 #[test]
+fn an_implied_oneof_does_not_take_the_name_of_a_field() {
+    let source = "syntax = 'proto3'; message M { optional bool id = 1; optional bool _id = 2; optional bool a = 3; }";
+    let bytes = STANDARD
+        .decode(parse(Format::Protobuf, source).serialized().unwrap())
+        .unwrap();
+    let file = FileDescriptorProto::decode(&bytes[..]).unwrap();
+    let names = file.message_type[0]
+        .oneof_decl
+        .iter()
+        .map(|oneof| oneof.name());
+    assert_eq!(Vec::from_iter(names), ["X_id", "XX_id", "_a"]);
+}
+
+#[test]
 fn options_of_a_reference_survive_or_are_reported() {
     let definitions = "package my; import 'google/protobuf/descriptor.proto';
         extend google.protobuf.MessageOptions { repeated string owner = 5000; optional double least = 5001; }";

@@ -35,6 +35,29 @@ pub(super) fn rename_similar(message: &mut DescriptorProto) {
     }
 }
 
+/// Names the oneofs that `optional` implies as protoc does. The library calls that of `id` `_id`, even if a field is.
+pub(super) fn rename_implied_oneofs(message: &mut DescriptorProto) {
+    let mut taken = HashSet::new();
+    for field in &message.field {
+        taken.insert(field.name().to_owned());
+        if let (Some(index), false) = (field.oneof_index, field.proto3_optional()) {
+            taken.insert(message.oneof_decl[index as usize].name().to_owned());
+        }
+    }
+    for field in &message.field {
+        if let (Some(index), true) = (field.oneof_index, field.proto3_optional()) {
+            let mut name = format!(
+                "_{}",
+                field.name().strip_prefix('_').unwrap_or(field.name())
+            );
+            while !taken.insert(name.clone()) {
+                name.insert(0, 'X');
+            }
+            message.oneof_decl[index as usize].name = Some(name);
+        }
+    }
+}
+
 pub(super) fn camel_case(name: &str) -> String {
     let mut words = name.split('_');
     let mut joined = words.next().unwrap_or_default().to_owned();

@@ -7,7 +7,7 @@ use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDesc
 use prost_reflect::{DescriptorPool, FileDescriptor};
 
 use super::print::{Style, print};
-use super::{compile, custom_options, descriptor, schema_limits};
+use super::{compile, custom_options, descriptor, field_names, schema_limits};
 use crate::limits::SCHEMA_ELEMENTS_MAX;
 use crate::schema::Schema;
 
@@ -154,6 +154,7 @@ fn with_full_names(source: &str, compiled: &FileDescriptor) -> Result<FileDescri
 
 fn copy_message_types(messages: &mut [DescriptorProto], resolved: &[DescriptorProto]) {
     for (message, resolved) in messages.iter_mut().zip(resolved) {
+        field_names::rename_implied_oneofs(message);
         copy_message_types(&mut message.nested_type, &resolved.nested_type);
         copy_field_types(&mut message.field, &resolved.field);
         copy_field_types(&mut message.extension, &resolved.extension);
