@@ -52,7 +52,11 @@ fn the_forms_of_avro() {
     assert!(avro.text().contains(r#"}}],"z":1.50,"a":{"y":1,"x":2},"#));
     assert_eq!(avro.serialized(), None);
     assert_eq!(
-        parse(Format::Avro, r#"{"type": "string"}"#).text(),
+        parse(
+            Format::Avro,
+            r#"{"type": "string", "name": "key", "doc": "Java drops both."}"#
+        )
+        .text(),
         r#""string""#
     );
 }

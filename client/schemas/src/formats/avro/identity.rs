@@ -12,6 +12,19 @@ use super::schema::AvroSchema;
 use crate::limits::FULL_NAME_BYTES_MAX;
 use crate::schema::Schema;
 
+/// Java drops these from primitives, arrays and maps, so its serializer looks a schema up without them.
+static RESERVED: [&str; 9] = [
+    "aliases",
+    "doc",
+    "fields",
+    "items",
+    "name",
+    "namespace",
+    "size",
+    "symbols",
+    "values",
+];
+
 type Attributes = Vec<(String, Json)>;
 
 /// Also returns the text to store and the normalized one.
@@ -77,6 +90,10 @@ impl Rewriter {
                     "array" => self.move_type("items", rest, &mut out, namespace)?,
                     "map" => self.move_type("values", rest, &mut out, namespace)?,
                     _ => self.rewrite(&mut out[0].1, namespace)?,
+                }
+                // Only a type without a name has attributes left.
+                for key in &RESERVED {
+                    take(rest, key);
                 }
                 out.append(rest);
                 *schema = if out.len() == 1 {
