@@ -1,12 +1,7 @@
-"""A test double of a schema registry on loopback: the part of Confluent's REST API that serializers and logd use.
+"""A test double of an outside schema registry, for the console's tests and for benchmarks. It parses and checks nothing."""
 
-It parses no schema and checks no compatibility.
-"""
-
-import base64
 import http.server
 import json
-import ssl
 import threading
 import urllib.parse
 from typing import Any, Self
@@ -17,22 +12,12 @@ Json = dict[str, Any]
 
 
 class Registry:
-    """`login` is USER:PASSWORD for basic authentication, and `certificate` has the paths of a certificate and its key."""
-
-    def __init__(self, login: str | None = None, certificate: tuple[str, str] | None = None) -> None:
-        self.authorization = login and f"Basic {base64.b64encode(login.encode()).decode()}"
+    def __init__(self) -> None:
         self.schemas: list[Json] = []
         self.subjects: dict[str, list[int]] = {}
-        # Python registers Protobuf as a descriptor in base64. A real registry prints that as .proto text; here the test supplies the text.
-        self.proto_texts: dict[str, str] = {}
-        self.requests: list[str] = []
         self.lock = threading.Lock()
         self.server = http.server.ThreadingHTTPServer((HOST, 0), handler_of(self))
-        if certificate:
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            context.load_cert_chain(*certificate)
-            self.server.socket = context.wrap_socket(self.server.socket, server_side=True)
-        self.url = f"{'https' if certificate else 'http'}://{HOST}:{self.server.server_port}"
+        self.url = f"http://{HOST}:{self.server.server_port}"
 
     def __enter__(self) -> Self:
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
@@ -54,31 +39,22 @@ class Registry:
 
     def respond(self, method: str, target: str, body: bytes) -> tuple[int, Json]:
         url = urllib.parse.urlsplit(target)
-        self.requests.append(f"{method} {target}")
-        is_serialized = "format=serialized" in url.query
         match method, [urllib.parse.unquote(segment) for segment in url.path.strip("/").split("/")]:
             case "GET", ["schemas", "ids", number]:
-                return (200, self.document(int(number), is_serialized)) if 0 < int(number) <= len(self.schemas) else not_found(40403)
+                return (200, self.schemas[int(number) - 1]) if 0 < int(number) <= len(self.schemas) else not_found(40403)
             case "POST", ["subjects", subject, "versions"]:
                 return 200, {"id": self.register(subject, json.loads(body))}
             case _, ["subjects", subject, *_] if subject not in self.subjects:
                 return not_found(40401)
-            case "POST", ["subjects", subject]:
-                schemas, wanted = [self.schemas[schema_id - 1] for schema_id in self.subjects[subject]], stored(json.loads(body))
-                return self.version(subject, schemas.index(wanted) + 1, is_serialized) if wanted in schemas else not_found(40403)
             case "GET", ["subjects", subject, "versions", version]:
-                return self.version(subject, len(self.subjects[subject]) if version == "latest" else int(version), is_serialized)
+                return self.version(subject, len(self.subjects[subject]) if version == "latest" else int(version))
         return not_found(404)
 
-    def version(self, subject: str, version: int, is_serialized: bool) -> tuple[int, Json]:
+    def version(self, subject: str, version: int) -> tuple[int, Json]:
         if not 0 < version <= len(self.subjects[subject]):
             return not_found(40402)
         schema_id = self.subjects[subject][version - 1]
-        return 200, {"subject": subject, "version": version, "id": schema_id, **self.document(schema_id, is_serialized)}
-
-    def document(self, schema_id: int, is_serialized: bool) -> Json:
-        schema = self.schemas[schema_id - 1]
-        return schema if is_serialized else schema | {"schema": self.proto_texts.get(schema["schema"], schema["schema"])}
+        return 200, {"subject": subject, "version": version, "id": schema_id, **self.schemas[schema_id - 1]}
 
 
 def stored(request: Json) -> Json:
@@ -94,10 +70,8 @@ def handler_of(registry: Registry) -> type[http.server.BaseHTTPRequestHandler]:
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             request = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            response: tuple[int, Json] = 401, {"error_code": 401, "message": "unauthorized"}
-            if registry.authorization in (None, self.headers.get("Authorization")):
-                with registry.lock:
-                    response = registry.respond(self.command, self.path, request)
+            with registry.lock:
+                response = registry.respond(self.command, self.path, request)
             body = json.dumps(response[1]).encode()
             self.send_response(response[0])
             self.send_header("Content-Type", "application/vnd.schemaregistry.v1+json")

@@ -1,6 +1,8 @@
-"""logctl agrees with Apache Avro for Java and with protoc, in both directions, on generated schemas and values."""
+"""logctl and the registry agree with Apache Avro for Java and with protoc, on generated schemas and values."""
 
 import base64
+import collections
+import itertools
 import json
 import pathlib
 import random
@@ -11,15 +13,17 @@ import sys
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
 
-from harness.broker import Logd
+from harness import driver
 from harness.logctl import Logctl
 from harness.process import clean_environment
 from harness.report import DEADLINE
-from schemas import generated_avro, generated_protobuf
-from schemas.registry import Registry
+from schemas import evolved_avro, generated_avro, generated_protobuf
+from schemas.servers import registry_cluster
 
 HERE = pathlib.Path(__file__).parent
 SCHEMAS, VALUES = 200, 5
+# Each version is compared with the others of its schema, which makes 10,000 pairs.
+EVOLUTIONS, VERSIONS = 500, 5
 
 
 class Converter:
@@ -61,14 +65,37 @@ def json_lines(values):
 
 
 @pytest.fixture
-def converter(options, tmp_path):
-    broker = Logd(options.logd, tmp_path)
-    try:
-        with Registry() as registry:
-            logctl = Logctl(options.logctl, "-b", broker.start().bootstrap, "--timeout", f"{DEADLINE}s", timeout=3 * DEADLINE, environment=clean_environment())
-            yield Converter(logctl, registry)
-    finally:
-        broker.kill()
+def registry(options):
+    with registry_cluster(options, 1) as [endpoint]:
+        yield endpoint
+
+
+@pytest.fixture
+def converter(options, registry):
+    logctl = Logctl(options.logctl, "-b", registry.broker.bootstrap, "--timeout", f"{DEADLINE}s", timeout=3 * DEADLINE, environment=clean_environment())
+    return Converter(logctl, registry)
+
+
+def ask_java(program, requests):
+    command = ["java", "-cp", f"{driver.install('applications', 'avro')}/*", HERE / program]
+    return [json.loads(line) for line in subprocess.check_output(command, input=json_lines(requests), text=True, timeout=3 * DEADLINE).splitlines()]
+
+
+def test_avro_compatibility_agrees_with_java(registry, seed):
+    chance = random.Random(seed)
+    evolutions = [evolved_avro.Evolution(chance).versions(VERSIONS) for _ in range(EVOLUTIONS)]
+    pairs = [{"reader": reader, "writer": writer} for versions in evolutions for reader, writer in itertools.permutations(versions, 2)]
+    subjects, verdicts = {}, collections.Counter()
+    for pair, java in zip(pairs, ask_java("CompatibilityOracle.java", pairs), strict=True):
+        if pair["writer"] not in subjects:
+            subject = subjects[pair["writer"]] = f"writer-{len(subjects)}"
+            schema_id = registry.register(subject, {"schema": pair["writer"]})
+            assert registry.call("POST", f"/subjects/{subject}", {"schema": java["writer"]})["id"] == schema_id, "Java's spelling is the same schema"
+        own = registry.call("POST", f"/compatibility/subjects/{subjects[pair['writer']]}/versions/1?verbose=true", {"schema": pair["reader"]})
+        assert own["is_compatible"] == (not java["reasons"]), (pair, own, java["reasons"])
+        verdicts.update(set(java["reasons"]) or ["COMPATIBLE"])
+    print(f"{len(pairs)} pairs: {dict(verdicts)}")
+    assert 0.3 < verdicts["COMPATIBLE"] / len(pairs) < 0.7 and len(verdicts) >= 7, "both verdicts and Java's six reasons occur"
 
 
 def test_avro_agrees_with_java(converter, seed):
@@ -78,22 +105,53 @@ def test_avro_agrees_with_java(converter, seed):
     requests = [{"schema": text, "value": json.dumps(value)} for text, values in drawn for _, value in values]
     for request, data in zip(requests, converter.encode("AVRO", cases), strict=True):
         request["data"] = base64.b64encode(data).decode()
-    jars = subprocess.check_output([HERE.parent / "applications/install", "avro"], text=True).strip()
-    output = subprocess.check_output(["java", "-cp", f"{jars}/*", HERE / "AvroOracle.java"], input=json_lines(requests), text=True, timeout=3 * DEADLINE)
-    responses = [json.loads(line) for line in output.splitlines()]
+    responses = ask_java("AvroOracle.java", requests)
     for request, response in zip(requests, responses, strict=True):
         assert response["is_same"], request
     converter.check_decoding(cases, [base64.b64decode(response["data"]) for response in responses])
 
 
+def run_protoc(sources, directory):
+    """Returns the descriptors of the files and their imports, by name."""
+    for name, text in (sources | {"options": generated_protobuf.OPTIONS}).items():
+        (directory / f"{name}.proto").write_text(text)
+    protoc = [sys.executable, "-m", "grpc_tools.protoc", "-I.", "--include_imports", "--descriptor_set_out=all.pb"]
+    subprocess.run([*protoc, *(f"{name}.proto" for name in sources)], cwd=directory, check=True, timeout=DEADLINE)
+    return {file.name.removesuffix(".proto"): file for file in descriptor_pb2.FileDescriptorSet.FromString((directory / "all.pb").read_bytes()).file}
+
+
+def without_derived_names(file):
+    """The registry keeps neither the file's name nor the default JSON names."""
+    file.ClearField("name")
+    for field in (field for outer in file.message_type for message in [outer, *outer.nested_type] for field in message.field):
+        field.ClearField("json_name")
+    return file
+
+
+def test_descriptors_agree_with_protoc(registry, seed, tmp_path):
+    chance, printed = random.Random(seed), {}
+    sources = {f"p{index}": generated_protobuf.source(chance, f"p{index}") for index in range(SCHEMAS // 2)}
+    files = run_protoc(sources, tmp_path)
+    requests = {name: {"schemaType": "PROTOBUF", "schema": base64.b64encode(file.SerializeToString()).decode()} for name, file in files.items()}
+    # Some clients also register Protobuf's own files.
+    registry.register("descriptor", requests["google/protobuf/descriptor"])
+    registry.register("options", requests["options"])
+    for name, source in sources.items():
+        request = requests[name] | {"references": [{"name": "options.proto", "subject": "options", "version": 1}]}
+        schema_id = registry.register(name, request)
+        found = registry.call("POST", f"/subjects/{name}?format=serialized", request | {"schema": source})
+        served = descriptor_pb2.FileDescriptorProto.FromString(base64.b64decode(found["schema"]))
+        assert (found["id"], without_derived_names(served)) == (schema_id, without_derived_names(files[name])), source
+        printed[name] = registry.call("GET", f"/schemas/ids/{schema_id}")["schema"]
+    recompiled = run_protoc(printed, tmp_path)
+    for name, text in printed.items():
+        assert without_derived_names(recompiled[name]) == files[name], text
+
+
 def test_protobuf_agrees_with_protoc(converter, seed, tmp_path):
     chance, pool = random.Random(seed), descriptor_pool.DescriptorPool()
     sources = {f"p{index}": generated_protobuf.source(chance, f"p{index}") for index in range(SCHEMAS)}
-    for name, text in (sources | {"options": generated_protobuf.OPTIONS}).items():
-        (tmp_path / f"{name}.proto").write_text(text)
-    protoc = [sys.executable, "-m", "grpc_tools.protoc", "-I.", "--include_imports", "--descriptor_set_out=all.pb"]
-    subprocess.run([*protoc, *(f"{name}.proto" for name in sources)], cwd=tmp_path, check=True, timeout=DEADLINE)
-    for file in descriptor_pb2.FileDescriptorSet.FromString((tmp_path / "all.pb").read_bytes()).file:
+    for file in run_protoc(sources, tmp_path).values():
         pool.Add(file)
     cases, messages = [], []
     for package, text in sources.items():

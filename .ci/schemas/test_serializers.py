@@ -1,10 +1,9 @@
 """logctl reads what Confluent's Python serializers write, and their deserializers read what logctl writes.
 
-The registry is the test double of registry.py, with TLS and basic authentication.
+The registry is that of a second, secured broker, so logctl needs its options for an outside registry.
 """
 
 import argparse
-import base64
 import dataclasses
 import datetime
 import importlib
@@ -29,17 +28,14 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from harness.broker import Logd
-from harness.closed import Authority
+from harness.closed import Authority, Closed
 from harness.logctl import Logctl, Result, checked
 from harness.process import clean_environment
 from harness.report import DEADLINE, until
-from schemas.registry import Registry
+from schemas.servers import Endpoint, registry_settings
 
 HERE = pathlib.Path(__file__).parent
 PASSWORD = "correct:horse battery"
-# Python registers a descriptor, which declares the entry type of a map, and its message indexes count that type.
-MAP_FIELD = "map<string, sint32> counts = 1;"
-MAP_ENTRY = "repeated CountsEntry counts = 1; message CountsEntry { option map_entry = true; string key = 1; sint32 value = 2; }"
 Pair = tuple[Any, Any]
 
 
@@ -47,7 +43,7 @@ Pair = tuple[Any, Any]
 class Setup:
     options: argparse.Namespace
     broker: Logd
-    registry: Registry
+    registry: Endpoint
     client: SchemaRegistryClient
     flags: dict[str, object]
 
@@ -81,10 +77,8 @@ class Setup:
     def check_both_directions(self, topic: str, serializers: Pair, deserializers: Pair, records: list[Pair], shown: list[Pair], *encoding: str) -> None:
         """Python writes `records`, and logctl prints `shown`. logctl writes that again, and Python reads `records` twice."""
         self.write(topic, serializers, records)
-        self.registry.requests.clear()
         dump = self.logctl("consume", topic, "--until-end", "-o", "json", *self.registry_flags()).stdout
         assert [(line["key"], line["value"]) for line in map(json.loads, dump.splitlines())] == shown
-        assert len(set(self.registry.requests)) == len(self.registry.requests) > 0, "each schema is fetched once for a subject"
         self.logctl("produce", topic, "--input-format", "json", *self.registry_flags(), *encoding, given=dump)
         assert self.read(topic, deserializers, 2 * len(records)) == 2 * records
 
@@ -96,17 +90,18 @@ def convert(topic: str, converters: Pair, record: Pair) -> Pair:
 
 @pytest.fixture(scope="module")
 def setup(options: argparse.Namespace) -> Iterator[Setup]:
-    tls = Authority(options.logctl, options.scratch / "ca").broker()
+    secured = Closed(argparse.Namespace(**vars(options) | {"brokers": 1}), LOGD_AUTH__SUPER_USERS="User:CN=admin;User:ann", **registry_settings())
+    registry, broker = Endpoint(secured.broker), Logd(options.logd, options.scratch)
     (options.scratch / "password").write_text(f"{PASSWORD}\n")
-    flags = {"user": "ann", "password_file": options.scratch / "password", "tls": tls["LOGD_TLS__CA_FILE"]}
-    broker = Logd(options.logd, options.scratch)
+    flags = {"user": "ann", "password_file": options.scratch / "password", "tls": secured.operator["ca"]}
     try:
-        with Registry(f"ann:{PASSWORD}", (tls["LOGD_TLS__CERT_FILE"], tls["LOGD_TLS__KEY_FILE"])) as registry:
-            client = SchemaRegistryClient({"url": registry.url, "ssl.ca.location": flags["tls"],
-                                           "basic.auth.user.info": f"ann:{PASSWORD}"})
-            yield Setup(options, broker.start(), registry, client, flags)
+        secured.set_password("ann", "SCRAM-SHA-256", PASSWORD)
+        registry.wait_serving()
+        client = SchemaRegistryClient({"url": registry.url, "ssl.ca.location": flags["tls"], "basic.auth.user.info": f"ann:{PASSWORD}"})
+        yield Setup(options, broker.start(), registry, client, flags)
     finally:
         broker.kill()
+        secured.stop()
 
 
 def avro_record(name: str, /, **fields: object) -> dict[str, object]:
@@ -166,8 +161,7 @@ def message(setup: Setup) -> Any:
                     "shop/customer.proto", "shop/order.proto"], check=True, timeout=DEADLINE)
     pool = descriptor_pool.Default()
     for file in descriptor_pb2.FileDescriptorSet.FromString(compiled.read_bytes()).file:
-        serialized = pool.AddSerializedFile(file.SerializeToString()).serialized_pb
-        setup.registry.proto_texts[base64.b64encode(serialized).decode()] = (HERE / file.name).read_text().replace(MAP_FIELD, MAP_ENTRY)
+        pool.AddSerializedFile(file.SerializeToString())
     return lambda name: message_factory.GetMessageClass(pool.FindMessageTypeByName(f"shop.{name}"))
 
 
