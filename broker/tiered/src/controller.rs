@@ -6,6 +6,7 @@ use crate::error::{RemoteError, Result};
 use crate::metadata_backup;
 use crate::ownership::Ownership;
 use bytes::Bytes;
+use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_cluster::{PinnedBucket, QueryError, RemoteCommand, TopicId, finished_restores};
 use logd_proto::rpc::internal::backup::CheckBucketRequest;
 use logd_service::now_ms;
@@ -25,6 +26,8 @@ pub struct MetadataUploader {
     /// For a cluster that has none yet.
     new_probe: u64,
     needs_pruning: bool,
+    /// Whether the last upload has the schema registry's topic, without which a restore brings no schemas.
+    has_schemas: bool,
     ownership: Ownership,
     /// `None` after a failure.
     ownership_checked_ms: Option<i64>,
@@ -36,6 +39,7 @@ impl MetadataUploader {
             local_objects,
             new_probe: rand::random(),
             needs_pruning: false,
+            has_schemas: false,
             ownership: Ownership::default(),
             ownership_checked_ms: None,
         }
@@ -62,12 +66,16 @@ impl MetadataUploader {
         let is_time = (now - known.metadata.uploaded_ms).abs()
             >= config.upload_interval_ms.min(METADATA_INTERVAL_MS_MAX);
 
-        if view.applied > known.metadata.uploaded_index && (is_time || is_requested) {
+        let has_schemas = view
+            .topic(SCHEMAS_TOPIC)
+            .is_some_and(|topic| topic.internal);
+        let is_due = is_time || is_requested || has_schemas != self.has_schemas;
+        if view.applied > known.metadata.uploaded_index && is_due {
             context.directory.check_probe(context.probe()?).await?;
             metadata_backup::write(&context.directory, &view).await?;
             let status = &mut task.progress.lock().metadata;
             (status.uploaded_index, status.uploaded_ms) = (view.applied, now);
-            self.needs_pruning = true;
+            (self.needs_pruning, self.has_schemas) = (true, has_schemas);
         }
         if self.needs_pruning {
             let unknown = unknown_prefixes(context).await?;

@@ -152,6 +152,7 @@ async fn verify_schemas(
         .iter()
         .all(|p| p.mode() == api::UploadMode::Stopped)
     {
+        warn_of_omissions(context, &status);
         return Ok(Vec::new());
     }
     let mut found = bring_up_to_date(context, operator, topic, &status).await?;
