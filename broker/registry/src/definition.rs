@@ -11,6 +11,8 @@ use uuid::Uuid;
 
 const AVRO: &str = "AVRO";
 
+const RULE_KINDS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
+
 /// A property of the metadata that repeats the version's number. It is no part of a schema's identity.
 pub const VERSION_PROPERTY: &str = "confluent:version";
 
@@ -128,8 +130,25 @@ impl SchemaDefinition {
         self.text.trim().is_empty() && !(self.metadata.is_null() && self.rule_set.is_null())
     }
 
-    /// Parsed JSON takes many times its size, and brokers parse these fields whenever they read the record.
+    /// Later versions inherit the metadata and rules, so clients must be able to read them.
     pub fn check_contract(&self) -> Result<(), String> {
+        let is_list = |value: &Value, of: fn(&Value) -> bool| {
+            value.is_null() || value.as_array().is_some_and(|items| items.iter().all(of))
+        };
+        let is_map = |value: &Value| value.is_null() || value.is_object();
+        if !RULE_KINDS
+            .iter()
+            .all(|kind| is_list(&self.rule_set[kind], Value::is_object))
+        {
+            return Err("its rules must be arrays of objects".into());
+        }
+        if !(is_map(&self.metadata["tags"])
+            && is_map(&self.metadata["properties"])
+            && is_list(&self.metadata["sensitive"], Value::is_string))
+        {
+            return Err("in its metadata, tags and properties must be objects, and sensitive an array of strings".into());
+        }
+        // Parsed JSON takes many times its size, and brokers parse these fields whenever they read the record.
         match self.metadata.to_string().len() + self.rule_set.to_string().len() > CONTRACT_BYTES_MAX
         {
             true => Err(format!(
@@ -215,7 +234,7 @@ impl SchemaDefinition {
         }
         if !self.rule_set.is_null() {
             input.push(1);
-            for kind in ["migrationRules", "domainRules", "encodingRules"] {
+            for kind in RULE_KINDS {
                 for rule in items(&self.rule_set[kind]) {
                     for field in RULE_FIELDS {
                         flatten(&rule[field], &mut input);

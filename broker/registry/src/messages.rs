@@ -115,6 +115,7 @@ pub struct Registration {
     pub fingerprint: String,
     #[prost(int32, optional, tag = "3")]
     pub id: Option<i32>,
+    /// With `LATEST`, an equal earlier version does not count.
     #[prost(int32, optional, tag = "4")]
     pub version: Option<i32>,
     #[prost(message, required, tag = "5")]

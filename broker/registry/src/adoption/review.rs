@@ -87,6 +87,10 @@ impl AdoptionReview {
                 &format!("{why}; write a tombstone for it"),
             );
         }
+        if state.usage().versions == 0 {
+            let why = "the topic has no schemas; if it was a mirror, its link may have lacked Read on _schemas by that name";
+            self.add_finding("empty", Severity::NeedsForce, why);
+        }
         if state.usage().ratio >= 1.0 {
             self.add_finding(
                 "full",
@@ -209,5 +213,5 @@ fn normalized_fingerprint(
         )?;
     }
     let parsed = ParsedSchema::parse(&resolver.finish()).map_err(|error| error.to_string())?;
-    Ok(definition.fingerprint(parsed.normalized()))
+    Ok(definition.fingerprint(&parsed.identity()))
 }

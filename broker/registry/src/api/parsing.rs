@@ -19,6 +19,8 @@ pub struct ValidSchema {
     /// What is stored unless the schema is normalized.
     pub text: String,
     pub normalized: String,
+    /// Equal for the texts that may share an ID.
+    pub identity: String,
 }
 
 pub struct SchemaParser {
@@ -39,13 +41,13 @@ impl SchemaParser {
         self.validate_with(definition, ParsedSchema::parse).await
     }
 
-    /// Makes an Avro schema define its referenced types itself. Returns the normalized form of the result.
+    /// Makes an Avro schema define its referenced types itself. Returns the identity of the result.
     pub async fn inline(&self, definition: &mut SchemaDefinition) -> Result<String> {
         let inlined = self
             .validate_with(definition, ParsedSchema::parse_resolved)
             .await?;
         (definition.text, definition.references) = (inlined.text, Vec::new());
-        Ok(inlined.normalized)
+        Ok(inlined.identity)
     }
 
     async fn validate_with(
@@ -54,9 +56,14 @@ impl SchemaParser {
         parse: Parse,
     ) -> Result<ValidSchema> {
         let resolved = self.resolve(definition).await?;
-        let job =
-            |parsed: ParsedSchema| vec![parsed.text().to_owned(), parsed.normalized().to_owned()];
-        let [text, normalized] = self
+        let job = |parsed: ParsedSchema| {
+            vec![
+                parsed.text().to_owned(),
+                parsed.normalized().to_owned(),
+                parsed.identity(),
+            ]
+        };
+        let [text, normalized, identity] = self
             .run(resolved.clone(), parse, Box::new(job))
             .await?
             .try_into()
@@ -65,6 +72,7 @@ impl SchemaParser {
             resolved,
             text,
             normalized,
+            identity,
         })
     }
 

@@ -6,7 +6,7 @@ use super::context::{RequestContext, json_body, parse_body};
 use super::parsing::ValidSchema;
 use super::reads::{schema_not_found, version_json};
 use super::route::checked_subject;
-use crate::definition::{LATEST, SchemaDefinition, integer, object};
+use crate::definition::{LATEST, SchemaDefinition, integer, items, object};
 use crate::error::{ApiError, ErrorCode, Result};
 use crate::messages::{IndexKey, Operation, Registration, Scan, SchemaVersion};
 use crate::references;
@@ -27,6 +27,12 @@ pub async fn look_up(context: &RequestContext, subject: &str, body: &[u8]) -> Re
         .await?;
     let mut submitted = SubmittedSchema::read(context, subject, body).await?;
     (submitted.id, submitted.version) = (None, None);
+    let described = context
+        .api
+        .client
+        .call(Some(subject), Operation::Describe(()))
+        .await?;
+    submitted.normalizes |= described.settings.normalize();
     let mut found = submitted.find_preferring_live(with_deleted).await?;
     if found.is_none() && submitted.inherit(latest.definition()?).await? {
         found = submitted.find_preferring_live(with_deleted).await?;
@@ -92,17 +98,19 @@ struct SubmittedSchema<'a> {
     version: Option<i32>,
     /// The versions that the definition names.
     references: Vec<SchemaVersion>,
+    /// Whether the normalized form replaces the text.
+    normalizes: bool,
     /// Parsed only when needed, because most requests repeat a stored text.
     valid: Option<ValidSchema>,
 }
 
-/// Clients send 0 or -1 for an ID or a version that they leave to the registry.
+/// Clients send 0 or -1 for an ID that they leave to the registry. The version -1 makes a schema the latest one again.
 fn requested_number(json: &Value, name: &str) -> Result<Option<i32>> {
     match integer(&json[name]) {
         None if !json[name].is_null() => {
             Err(ErrorCode::BadRequest.with(format!("`{name}` must be a number below 2^31.")))
         }
-        number => Ok(number.filter(|number| *number > 0)),
+        number => Ok(number.filter(|number| *number > 0 || (name, *number) == ("version", LATEST))),
     }
 }
 
@@ -115,6 +123,14 @@ impl<'a> SubmittedSchema<'a> {
             requested_number(&json, "id")?,
             requested_number(&json, "version")?,
         );
+        if !items(&json["schemaTagsToAdd"]).is_empty()
+            || !items(&json["schemaTagsToRemove"]).is_empty()
+            || json["propagateSchemaTags"] == true
+        {
+            return Err(ErrorCode::NotPermitted.with(
+                "This registry does not edit tags; write them into the schema or its metadata.",
+            ));
+        }
         drop(json);
         definition
             .check_contract()
@@ -126,6 +142,7 @@ impl<'a> SubmittedSchema<'a> {
             id,
             version,
             references: Vec::new(),
+            normalizes: context.query.flag("normalize"),
             valid: None,
         };
         submitted.pin_references().await?;
@@ -173,7 +190,14 @@ impl<'a> SubmittedSchema<'a> {
     async fn validate(&mut self) -> Result<&ValidSchema> {
         let valid = match self.valid.take() {
             Some(valid) => valid,
-            None => self.context.api.parser.validate(&self.definition).await?,
+            None => {
+                let mut valid = self.context.api.parser.validate(&self.definition).await?;
+                if self.normalizes {
+                    (valid.text, valid.identity) =
+                        (valid.normalized.clone(), valid.normalized.clone());
+                }
+                valid
+            }
         };
         Ok(self.valid.insert(valid))
     }
@@ -188,14 +212,15 @@ impl<'a> SubmittedSchema<'a> {
     /// The subject's last version with this text, or else with an equivalent one.
     async fn find(&mut self, with_deleted: bool) -> Result<Option<SchemaVersion>> {
         let exact = self.definition.fingerprint(&self.definition.text);
-        if let found @ Some(_) = self
-            .find_in(IndexKey::Fingerprint(exact), None, with_deleted)
-            .await?
+        if !self.normalizes
+            && let found @ Some(_) = self
+                .find_in(IndexKey::Fingerprint(exact), None, with_deleted)
+                .await?
         {
             return Ok(found);
         }
         let valid = self.validate().await?;
-        let texts = [valid.text.clone(), valid.normalized.clone()];
+        let texts = [valid.text.clone(), valid.identity.clone()];
         let [stored, normalized] = texts.map(|text| self.definition.fingerprint(&text));
         for (index, fingerprint) in [
             (IndexKey::Fingerprint(stored), None),
@@ -241,7 +266,7 @@ impl<'a> SubmittedSchema<'a> {
                         .parser
                         .validate(&definition)
                         .await
-                        .map(|valid| valid.normalized),
+                        .map(|valid| valid.identity),
                 };
                 match normalized {
                     Ok(normalized) if definition.fingerprint(&normalized) == fingerprint => {}
@@ -314,6 +339,11 @@ impl<'a> SubmittedSchema<'a> {
             .call(Some(subject), Operation::Describe(()))
             .await?;
         let (settings, latest) = (described.settings, described.versions.pop());
+        self.normalizes |= settings.normalize() && settings.mode() != Mode::Import;
+        let requested_version = self.version;
+        if requested_version == Some(LATEST) {
+            self.version = latest.as_ref().map(|latest| latest.version);
+        }
         if !self.definition.only_changes_contract()
             && let found @ Some(_) = self.find(false).await?
         {
@@ -338,19 +368,17 @@ impl<'a> SubmittedSchema<'a> {
         // An import keeps its text, and so its GUID. A descriptor in base64 has no brace or semicolon.
         let is_descriptor = self.definition.format() == Ok(Format::Protobuf)
             && !self.definition.text.contains(['{', ';']);
-        let keeps_text = settings.mode() == Mode::Import && !is_descriptor;
+        let keeps_text = settings.mode() == Mode::Import && !is_descriptor && !self.normalizes;
         let mut definition = self.definition.clone();
         let valid = self.validate().await?;
-        if context.query.flag("normalize") || (settings.normalize() && !keeps_text) {
-            definition.text.clone_from(&valid.normalized);
-        } else if !keeps_text {
+        if !keeps_text {
             definition.text.clone_from(&valid.text);
         }
         let registration = Registration {
             definition: definition.to_json().to_string(),
-            fingerprint: definition.fingerprint(&valid.normalized),
+            fingerprint: definition.fingerprint(&valid.identity),
             id: self.id,
-            version: self.version,
+            version: requested_version,
             checked_settings: settings,
             checked_latest: latest.as_ref().map(SchemaVersion::without_value),
             checked_references: self.references,
@@ -389,7 +417,7 @@ impl<'a> SubmittedSchema<'a> {
         match self.incompatibilities(level, latest, true).await?.as_slice() {
             [] => Ok(()),
             found => Err(ErrorCode::Incompatible.with(format!(
-                "The schema is incompatible with an earlier schema of subject '{}', whose level is {}: {}",
+                "Schema being registered is incompatible with an earlier schema for subject '{}', whose level is {}: {}",
                 self.subject,
                 level.name(),
                 found.join("; ")

@@ -189,7 +189,7 @@ fn version(segment: &str) -> Result<i32> {
         Ok(version @ (LATEST | 1..)) => Ok(version),
         _ if segment.eq_ignore_ascii_case("latest") => Ok(LATEST),
         _ => Err(ErrorCode::InvalidVersion.with(format!(
-            "'{segment:.40}' is not a valid version: use a number from 1 to 2^31-1, or latest."
+            "The specified version '{segment:.40}' is not a valid version id. Use a number from 1 to 2^31-1, or latest."
         ))),
     }
 }

@@ -14,6 +14,7 @@ use crate::messages::{
 use crate::settings::{Mode, Settings};
 use bytes::Bytes;
 use logd_coordinator::Encoded;
+use logd_schemas::Format;
 use serde_json::Value;
 
 /// The response may be sent once all writes are committed, in order.
@@ -108,19 +109,28 @@ impl ChangePlan<'_> {
         let definition =
             SchemaDefinition::from_json(&record).map_err(|why| ApiError::invalid_schema(&why))?;
         let mut same_schema = None;
-        for fingerprint in [
-            definition.fingerprint(&definition.text),
-            wanted.fingerprint.clone(),
+        let existing_version = match wanted.version {
+            Some(LATEST) => state.latest(subject, false).map(|latest| latest.version),
+            version => version,
+        };
+        // Another subject's spelling of a Protobuf schema has comments, which the caller may not be allowed to read.
+        let shares_spellings = definition.format() != Ok(Format::Protobuf) || wanted.id.is_some();
+        for (fingerprint, is_shared) in [
+            (definition.fingerprint(&definition.text), true),
+            (wanted.fingerprint.clone(), shares_spellings),
         ] {
             let index = Some(IndexKey::Fingerprint(fingerprint));
             let mut in_subject = state.of_subject(index.clone(), subject);
             if let Some(found) =
-                in_subject.rfind(|v| !v.is_deleted && v.matches(wanted.id, wanted.version))
+                in_subject.rfind(|v| !v.is_deleted && v.matches(wanted.id, existing_version))
             {
                 return Ok(Response::of_version(found.clone()));
             }
-            same_schema =
-                same_schema.or_else(|| state.all(index).find(|v| v.matches(wanted.id, None)));
+            same_schema = same_schema.or_else(|| {
+                state
+                    .all(index)
+                    .find(|v| v.matches(wanted.id, None) && (is_shared || v.subject == subject))
+            });
         }
         if !self.is_current(subject, wanted) {
             return Ok(Response {
@@ -205,7 +215,11 @@ impl ChangePlan<'_> {
             .state
             .latest(subject, true)
             .map_or(1, |last| last.version.saturating_add(1));
-        match wanted.version.unwrap_or(next) {
+        match wanted
+            .version
+            .filter(|version| *version != LATEST)
+            .unwrap_or(next)
+        {
             version if version != next && !imports => Err(ApiError::invalid_schema(&format!(
                 "the subject's next version is {next}"
             ))),

@@ -5,9 +5,13 @@
 
 use crate::definition::{integer, items, object};
 use crate::limits::SKIPPED_IDS;
+use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
 const SKIPPED_RANGES_MAX: usize = 32;
+
+/// Far above the IDs of a registry that has counted from 1.
+const ARBITRARY_BASE_MIN: i32 = 100_000_000;
 
 /// Generations jump after a forced recovery of the metadata.
 const SKIPPED_GENERATIONS_MAX: u64 = 100;
@@ -21,6 +25,19 @@ pub struct LogOrigin {
     pub generation: u64,
     /// Whether the cluster has copied records, whose schema IDs may be missing even from an empty log.
     pub has_copied_records: bool,
+}
+
+impl LogOrigin {
+    /// Where IDs begin if nothing is known of the lost ones. A fixed number would not do, because the lost log may have
+    /// begun there itself.
+    fn arbitrary_base(&self) -> i32 {
+        let hash = digest(
+            &SHA256,
+            format!("{}/{}", self.name, self.generation).as_bytes(),
+        );
+        let slot = u16::from_be_bytes([hash.as_ref()[0], hash.as_ref()[1]]);
+        ARBITRARY_BASE_MIN + i32::from(slot) * SKIPPED_IDS
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,7 +64,9 @@ impl IdCounter {
         let mut counter = stored.cloned().unwrap_or_default();
         counter.highest = counter.highest.max(highest_seen.unwrap_or(0));
         (counter.origin, counter.generation) = (origin.name.clone(), origin.generation);
-        if possible_losses > 0 {
+        if possible_losses > 0 && stored.is_none() && highest_seen.is_none() {
+            counter.skip(origin.arbitrary_base());
+        } else if possible_losses > 0 {
             counter.skip(SKIPPED_IDS * possible_losses.min(SKIPPED_GENERATIONS_MAX) as i32);
         }
         counter

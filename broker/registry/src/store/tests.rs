@@ -243,16 +243,15 @@ fn another_registrys_record_keeps_its_fields_and_stays_deleted_whatever_its_keys
 }
 
 #[test]
-fn an_empty_log_skips_ids_if_the_cluster_has_copied_records() {
-    let mut registry = Registry::default();
-    registry.origin.has_copied_records = true;
-    assert_eq!(
-        [
-            registry.register("a", "x").id,
-            registry.register("a", "y").id
-        ],
-        [10_001, 10_002]
-    );
+fn empty_logs_of_clusters_with_copied_records_begin_far_apart() {
+    let [primary, standby] = ["primary", "standby"].map(|name| {
+        let mut registry = Registry::default();
+        (registry.origin.name, registry.origin.has_copied_records) = (name.into(), true);
+        let first = registry.register("a", "x").id;
+        assert_eq!(registry.register("a", "y").id, first + 1);
+        first
+    });
+    assert!(primary.min(standby) > 100_000_000 && primary.abs_diff(standby) >= 10_000);
 }
 
 #[test]
@@ -270,7 +269,8 @@ fn an_id_has_the_same_text_in_all_subjects() {
 
 #[test]
 fn a_registration_is_outdated_by_a_change_of_what_it_was_checked_against() {
-    let changes: [(fn(&mut Registry), bool); 5] = [
+    type Change = fn(&mut Registry);
+    let changes: [(Change, bool); 5] = [
         (|r| drop(r.register("a", "other")), true),
         (|r| drop(r.delete("a", Some(1), false)), true),
         (|r| drop(r.delete("base", None, false)), true),

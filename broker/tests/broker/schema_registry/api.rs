@@ -242,6 +242,48 @@ async fn a_lookup_finds_a_schema_without_its_metadata_and_with_its_references_in
 }
 
 #[tokio::test]
+async fn protobuf_spellings_share_an_id_only_with_the_same_indexes_and_in_the_same_subject() {
+    let (_broker, registry) = Registry::start();
+    let outer = |map: &str| json!({"schemaType": "PROTOBUF", "schema": format!("syntax = \"proto3\"; message O {{ {map} message A {{}} }}")});
+    let declared = outer(
+        "repeated MEntry m = 1; message MEntry { option map_entry = true; string key = 1; string value = 2; }",
+    );
+    let implied = outer("map<string, string> m = 1;");
+    registry
+        .register("a", &outer("/* private */ map<string, string> m = 1;"))
+        .await;
+    assert_eq!(
+        registry
+            .send("POST /subjects/a?normalize=true", &declared)
+            .await["id"],
+        1
+    );
+    for (subject, schema, id) in [("a", &implied, 1), ("a", &declared, 2), ("b", &implied, 3)] {
+        assert_eq!(registry.register(subject, schema).await, id);
+    }
+    let again = with(implied, "version", json!(-1));
+    for _ in 0..2 {
+        assert_eq!(registry.send(REGISTER, &again).await["version"], 3);
+    }
+}
+
+#[tokio::test]
+async fn old_java_clients_get_only_the_fields_that_they_know() {
+    let (_broker, mut registry) = Registry::start();
+    let schema = json!({"schema": "\"int\""});
+    registry.headers.push(("user-agent", "Java/1.8.0".into()));
+    assert_eq!(
+        registry.until_answered(REGISTER, &schema).await,
+        json!({"id": 1})
+    );
+    assert_eq!(registry.call("GET /schemas/ids/1").await, schema);
+    registry
+        .headers
+        .push(("confluent-accept-unknown-properties", "true".into()));
+    assert!(registry.call("GET /schemas/ids/1").await["guid"].is_string());
+}
+
+#[tokio::test]
 async fn bad_requests_get_the_apis_errors_and_store_nothing() {
     let (_broker, mut registry) = Registry::start();
     let documented = |bytes: usize| json!({"schema": json!({"type": "fixed", "name": "F", "size": 1, "doc": "x".repeat(bytes)}).to_string()});
@@ -266,6 +308,16 @@ async fn bad_requests_get_the_apis_errors_and_store_nothing() {
             42201,
         ),
         (REGISTER, with(record(&[]), "id", json!(1u64 << 40)), 400),
+        (
+            REGISTER,
+            with(record(&[]), "ruleSet", json!({"domainRules": "x"})),
+            42201,
+        ),
+        (
+            REGISTER,
+            with(record(&[]), "schemaTagsToAdd", json!([{}])),
+            42205,
+        ),
         (REGISTER, documented(1 << 20), 42209),
         (REGISTER, documented(2 << 20), 42209),
         ("PUT /config", json!({"compatibilityLevel": "NONE"}), 42203),
