@@ -17,6 +17,8 @@ mod gauges;
 mod high_watermarks;
 mod join;
 mod kafka;
+#[cfg(feature = "kerberos")]
+mod kerberos;
 mod load_sampler;
 mod log_lines;
 mod log_targets;

@@ -79,6 +79,12 @@ impl Inbox {
         }
     }
 
+    /// Skips the empty frame for which [`Self::next_frame`] has returned [`FrameError::Zero`].
+    pub fn take_empty_frame(&mut self) -> (Bytes, MemoryPermit) {
+        self.buffer.advance(SIZE_BYTES);
+        Default::default()
+    }
+
     /// The bytes that have arrived and are not cut off yet.
     pub fn buffered(&self) -> &[u8] {
         &self.buffer

@@ -86,6 +86,12 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
     });
     let version = env!("CARGO_PKG_VERSION");
     if let Some(listener) = first.filter(|l| l.terms.required || l.terms.tls == TlsMode::On) {
+        // logctl cannot log in with Kerberos.
+        if listener.terms.mechanisms == [SaslMechanism::Gssapi]
+            && listener.terms.client_certificates == ClientCertificates::None
+        {
+            return format!("logd {version} serves\n{out}");
+        }
         let flags = logctl_flags(&listener.terms);
         return format!(
             "logd {version} serves\n{out}\ntry:\n  logctl --brokers {bootstrap} {flags} topic list\n"
@@ -101,7 +107,7 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
 fn logctl_flags(terms: &ListenerSecurity) -> String {
     let mechanism = SaslMechanism::ALL
         .into_iter()
-        .find(|m| terms.mechanisms.contains(m));
+        .find(|m| *m != SaslMechanism::Gssapi && terms.mechanisms.contains(m));
     let tls = match (terms.tls, terms.client_certificates, mechanism) {
         (TlsMode::Off, _, Some(m)) if m.is_cleartext() => Some("--cleartext-without-tls"),
         (TlsMode::Off, ..) => None,
@@ -110,10 +116,11 @@ fn logctl_flags(terms: &ListenerSecurity) -> String {
         }
         _ => Some("--tls CA_FILE"),
     };
-    let login = mechanism.map(|mechanism| match mechanism {
-        SaslMechanism::Scram(_) => "--user NAME",
-        SaslMechanism::Plain => "--user NAME --mechanism PLAIN",
-        SaslMechanism::OAuthBearer => "--token-file FILE",
+    let login = mechanism.and_then(|mechanism| match mechanism {
+        SaslMechanism::Scram(_) => Some("--user NAME"),
+        SaslMechanism::Plain => Some("--user NAME --mechanism PLAIN"),
+        SaslMechanism::OAuthBearer => Some("--token-file FILE"),
+        SaslMechanism::Gssapi => None,
     });
     tls.into_iter().chain(login).collect::<Vec<_>>().join(" ")
 }

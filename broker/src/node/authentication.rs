@@ -11,6 +11,9 @@ use tracing::{info, warn};
 /// Each attempt waits several seconds for the controller.
 const PROPOSAL_ATTEMPTS: usize = 3;
 
+#[cfg(not(feature = "kerberos"))]
+const WITHOUT_KERBEROS: &str = "kerberos.keytab_file is set, but this logd was built without the cargo feature `kerberos`; unset it, or use a default build";
+
 pub(super) fn verifiers(
     config: &Config,
     tasks: &mut TaskSupervisor,
@@ -22,6 +25,13 @@ pub(super) fn verifiers(
     });
     Ok(Verifiers {
         tokens,
+        kerberos: match &config.kerberos {
+            #[cfg(feature = "kerberos")]
+            Some(kerberos) => Some(super::kerberos::start(config, kerberos, tasks)?),
+            #[cfg(not(feature = "kerberos"))]
+            Some(_) => return Err(StartError::Kerberos(WITHOUT_KERBEROS.into())),
+            None => None,
+        },
         ..Verifiers::default()
     })
 }
@@ -71,10 +81,18 @@ pub(super) async fn create_first_users(
 /// If a file would stop the start.
 pub fn check_authentication(config: &Config) -> Result<Vec<String>, StartError> {
     config.oauth.as_ref().map(TokenVerifier::new).transpose()?;
+    let mut warnings = match &config.kerberos {
+        #[cfg(feature = "kerberos")]
+        Some(kerberos) => super::kerberos::check(config, kerberos)?,
+        #[cfg(not(feature = "kerberos"))]
+        Some(_) => return Err(StartError::Kerberos(WITHOUT_KERBEROS.into())),
+        None => Vec::new(),
+    };
     match FirstUserList::read(&config.first_users) {
-        Ok(_) => Ok(Vec::new()),
+        Ok(_) => Ok(warnings),
         Err(error @ FirstUsersError::Read { .. }) => {
-            Ok(vec![format!("{error}; a new cluster would not start")])
+            warnings.push(format!("{error}; a new cluster would not start"));
+            Ok(warnings)
         }
         Err(error) => Err(error.into()),
     }

@@ -25,6 +25,8 @@ pub enum StartError {
     Tls(#[from] crate::tls::TlsError),
     #[error(transparent)]
     OAuth(#[from] crate::login::OAuthSetupError),
+    #[error("{0}")]
+    Kerberos(String),
     #[error(transparent)]
     FirstUsers(#[from] crate::login::FirstUsersError),
     #[error("the first users cannot be created: {0}")]

@@ -160,7 +160,17 @@ fn braced(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Translates a replacement string for [`Captures::expand`]; `None` if Kafka would fail on it.
-pub(super) fn translate_replacement(mut rest: &str, pattern: &Regex) -> Option<String> {
+pub(super) fn translate_replacement(text: &str, pattern: &Regex) -> Option<String> {
+    // In a certificate rule, Kafka keeps a reference to a missing group as text, provided that the pattern has groups.
+    replacement(text, pattern, pattern.captures_len() > 1)
+}
+
+/// The same with Java's own rule, by which a reference to a missing group is an error.
+pub(super) fn translate_strict_replacement(text: &str, pattern: &Regex) -> Option<String> {
+    replacement(text, pattern, false)
+}
+
+fn replacement(mut rest: &str, pattern: &Regex, keeps_missing: bool) -> Option<String> {
     let mut output = String::new();
     while let Some(c) = take_char(&mut rest) {
         match c {
@@ -168,7 +178,7 @@ pub(super) fn translate_replacement(mut rest: &str, pattern: &Regex) -> Option<S
                 '$' => output.push_str("$$"),
                 literal => output.push(literal),
             },
-            '$' => output.push_str(&group_reference(&mut rest, pattern)?),
+            '$' => output.push_str(&group_reference(&mut rest, pattern, keeps_missing)?),
             literal => output.push(literal),
         }
     }
@@ -176,7 +186,7 @@ pub(super) fn translate_replacement(mut rest: &str, pattern: &Regex) -> Option<S
 }
 
 /// Consumes the name or number behind a `$`. A number takes as many digits as still name a group.
-fn group_reference(rest: &mut &str, pattern: &Regex) -> Option<String> {
+fn group_reference(rest: &mut &str, pattern: &Regex, keeps_missing: bool) -> Option<String> {
     if let Some((name, behind)) = braced(rest) {
         *rest = behind;
         let exists = pattern.capture_names().any(|known| known == Some(name));
@@ -185,8 +195,7 @@ fn group_reference(rest: &mut &str, pattern: &Regex) -> Option<String> {
     let groups = pattern.captures_len() - 1;
     let next_digit = |text: &str| Some(text.chars().next()?.to_digit(10)? as usize);
     if next_digit(rest)? > groups {
-        // Kafka keeps a reference to a missing group as text, provided that the pattern has groups.
-        return (groups > 0).then(|| "$$".to_owned());
+        return keeps_missing.then(|| "$$".to_owned());
     }
     let mut group = 0;
     while let Some(digit) = next_digit(rest).filter(|digit| group * 10 + digit <= groups) {

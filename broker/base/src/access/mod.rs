@@ -9,6 +9,7 @@ mod acl;
 mod certificate_rules;
 mod ip_range;
 mod java_regex;
+mod kerberos_rules;
 mod principal;
 mod quotas;
 mod rules;
@@ -32,10 +33,11 @@ pub use access_keys::{AccessKey, AccessKeyChange, AccessKeyError, AccessKeys, Ma
 pub use acl::{Acl, AclFilter, AclMistake, Host, Kind, NameFilter, Operation, Pattern, Permission};
 pub use certificate_rules::{CertificateRules, RuleMistake};
 pub use ip_range::IpRange;
+pub use kerberos_rules::{KerberosRules, UnmappedPrincipal};
 pub use principal::{ANONYMOUS, Principal};
 pub use quotas::{
     Allowance, CONNECTION_RATE, CONSUMED, Entity, MUTATION_RATE, Meter, PRODUCED, QuotaChange,
     Quotas, REQUEST_PERCENTAGE, Sharers, Who,
 };
 pub use rules::{Asker, Decision, Namespace, Policy, Resource, Rules, Why};
-pub use users::{StoredKeys, UserChange, Users};
+pub use users::{StoredKeys, USER_BYTES_MAX, UserChange, Users};

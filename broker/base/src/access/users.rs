@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU32;
 
+/// The longest name or salt: each snapshot of the metadata has all of them.
+pub const USER_BYTES_MAX: usize = 1_024;
+
 /// A user's keys for one mechanism, as the metadata log has them.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredKeys {

@@ -48,6 +48,7 @@ raw_config! {
     tls: RawTls,
     auth: RawAuth,
     oauth: RawOAuth,
+    kerberos: RawKerberos,
     group: RawGroup,
     share: ShareConfig,
     balance: BalanceConfig,

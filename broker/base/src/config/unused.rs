@@ -2,7 +2,7 @@
 //!
 //! Promise: what is set is kept and shown, always with the note that it has no effect. A name is
 //! listed here only if that harms nobody: it sizes machinery that only Kafka has, or tunes a login
-//! that nobody can use.
+//! that brokers do not make.
 //! Not here: names that promise something (a limit, a throttle, encryption). They are refused, as unknown ones are.
 
 use crate::config::topic::{Kind, UNUSED};
@@ -52,7 +52,7 @@ const TABLE: &[Unused] = &[
         "sasl.kerberos.min.time.before.relogin",
         Kind::Long,
         0,
-        "Kerberos authentication is not supported.",
+        "Brokers accept Kerberos tickets, and obtain none.",
     ),
 ];
 

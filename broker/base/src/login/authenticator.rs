@@ -6,6 +6,7 @@
 
 use super::admission::Admission;
 use super::error::{AuthError, LOGIN_DEADLINE, Rejection};
+use super::gssapi::{GssapiExchange, GssapiStep};
 use super::messages::{self, ClientMessage};
 use super::reply::{Attempt, Reply, SaslFraming};
 use super::verifiers::Verdict;
@@ -26,6 +27,9 @@ const REAUTHENTICATION_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// A token that is about to expire still gives a session this long, so that clients do not re-authenticate in a loop.
 const TOKEN_SESSION_MIN: Duration = Duration::from_secs(5);
+
+/// The first byte of a GSSAPI token, with which no API key begins.
+const GSSAPI_TOKEN_TAG: u8 = 0x60;
 
 /// What the connection does with a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,12 +76,15 @@ enum Step {
     },
     /// OAUTHBEARER fails in two steps: the client acknowledges this error document, and only then gets an error code.
     ErrorAcknowledgement(String),
+    Gssapi(Box<dyn GssapiExchange>),
 }
 
 enum Progress {
     Reply(Reply),
     /// The reply depends on [`super::Verifiers`].
     Verify(Exchange, SaslFraming, ClientMessage),
+    /// The same for the first token of GSSAPI.
+    VerifyTicket(Exchange, SaslFraming, Bytes),
 }
 
 #[derive(Debug)]
@@ -188,13 +195,34 @@ impl Authenticator {
                         SaslMechanism::Scram(scram) => users.keys(user, *scram).is_some(),
                         SaslMechanism::Plain => users.has(user),
                         // The identity provider vouches for the user, even if a stored user has the same name.
-                        SaslMechanism::OAuthBearer => true,
+                        SaslMechanism::OAuthBearer | SaslMechanism::Gssapi => true,
                     }
             }
             None if self.certified.is_some() => {
                 terms.client_certificates != ClientCertificates::None
             }
             None => session.is_none() || !self.requires_sasl(),
+        }
+    }
+
+    /// Whether the next frame may be empty, as a raw GSSAPI message can be.
+    pub fn accepts_empty_frame(&self) -> bool {
+        matches!(&self.state, State::Authenticating(exchange, Step::Gssapi(_)) if exchange.raw)
+    }
+
+    /// GSSAPI is older than SaslHandshake, and some clients still begin with their token. Call this before [`Self::classify`].
+    pub fn detect_gssapi(&mut self, frame: &[u8]) {
+        let mechanism = SaslMechanism::Gssapi;
+        if matches!(self.state, State::Initial)
+            && frame.first() == Some(&GSSAPI_TOKEN_TAG)
+            && self.offers(mechanism)
+        {
+            let exchange = Exchange {
+                mechanism,
+                raw: true,
+                previous: None,
+            };
+            self.state = State::Authenticating(exchange, Step::First);
         }
     }
 
@@ -242,6 +270,13 @@ impl Authenticator {
     ) -> Reply {
         match self.advance(frame, now, nonce) {
             Progress::Reply(reply) => reply,
+            Progress::VerifyTicket(exchange, framing, token) => {
+                let step = match self.admission.verifiers.kerberos.clone() {
+                    Some(acceptor) => acceptor.accept(&token).await,
+                    None => GssapiStep::Unavailable("kerberos.keytab_file is not set".into()),
+                };
+                self.gssapi_step(exchange, &framing, step, now)
+            }
             Progress::Verify(exchange, framing, message) => {
                 let admission = &self.admission;
                 let (users, mechanisms) = (&admission.users, admission.terms.password_mechanisms());
@@ -329,7 +364,7 @@ impl Authenticator {
 
     fn message(
         &mut self,
-        message: &[u8],
+        message: &Bytes,
         framing: SaslFraming,
         now: Instant,
         nonce: &str,
@@ -344,6 +379,13 @@ impl Authenticator {
             (_, Step::ErrorAcknowledgement(document)) => {
                 let reply = framing.error(ErrorCode::SaslAuthenticationFailed, document);
                 return Progress::Reply(reply.closing(AuthError::TokenRejected));
+            }
+            (_, Step::Gssapi(pending)) => {
+                let step = pending.advance(message);
+                return Progress::Reply(self.gssapi_step(exchange, &framing, step, now));
+            }
+            (SaslMechanism::Gssapi, _) => {
+                return Progress::VerifyTicket(exchange, framing, message.clone());
             }
             (SaslMechanism::Scram(scram), Step::First) => {
                 return Progress::Reply(
@@ -395,6 +437,34 @@ impl Authenticator {
         };
         self.state = State::Authenticating(exchange, step);
         framing.message(response, None)
+    }
+
+    fn gssapi_step(
+        &mut self,
+        exchange: Exchange,
+        framing: &SaslFraming,
+        step: GssapiStep,
+        now: Instant,
+    ) -> Reply {
+        let verdict = match step {
+            GssapiStep::Challenge(challenge, pending) => {
+                self.state = State::Authenticating(exchange, Step::Gssapi(pending));
+                return framing.message(challenge, None);
+            }
+            // As in Kafka, the session may outlast the ticket.
+            GssapiStep::Authenticated { user } => Verdict::Accepted {
+                user,
+                lifetime: None,
+            },
+            GssapiStep::Rejected(why) => Verdict::Rejected(Rejection::Kerberos(why)),
+            GssapiStep::Unavailable(why) => Verdict::Unavailable(why),
+        };
+        let mut reply = self.conclude(exchange, framing, "", verdict, now);
+        // GSSAPI has no final message. A raw client would take an empty one for the response to its first request.
+        if matches!(framing, SaslFraming::Raw) {
+            reply.chunks.clear();
+        }
+        reply
     }
 
     fn conclude(
@@ -467,6 +537,7 @@ fn reject(exchange: &Exchange, framing: &SaslFraming, rejection: Rejection) -> R
         Rejection::Scram { .. } | Rejection::Password { .. } => {
             format!("the login failed: user or password is wrong ({name})")
         }
+        Rejection::Kerberos(_) => rejection.to_string(),
         other => format!("the login failed: {other}"),
     };
     framing

@@ -188,7 +188,7 @@ fn optional_authentication_serves_anonymous_clients_and_logins() {
 
 #[test]
 fn trap_32_an_unknown_mechanism_is_answered_with_those_there_are() {
-    for mechanism in ["GSSAPI", "SCRAM-SHA-512", "scram-sha-256"] {
+    for mechanism in ["NTLM", "GSSAPI", "SCRAM-SHA-512", "scram-sha-256"] {
         let (answer, reply) = Talk::new(admission(true, None)).handshake(mechanism, 1);
         assert_eq!(
             answer.error_code,
@@ -488,4 +488,82 @@ fn deleting_a_user_ends_plain_sessions_but_not_those_of_tokens_with_that_name() 
     assert!(bearer.reconfigure(admission.clone()));
     admission.terms.mechanisms = vec![SaslMechanism::Plain];
     assert!(!bearer.reconfigure(admission));
+}
+
+/// Answers the first token, and takes the second for the user's name.
+#[derive(Debug)]
+struct FakeKerberos;
+
+impl GssapiAcceptor for FakeKerberos {
+    fn accept(self: Arc<Self>, token: &[u8]) -> futures_util::future::BoxFuture<'_, GssapiStep> {
+        Box::pin(std::future::ready(match token {
+            b"busy" => GssapiStep::Unavailable("the cache is full".into()),
+            b"old" => GssapiStep::Rejected("the ticket expired".into()),
+            _ => GssapiStep::Challenge(vec![0xFF], Box::new(Self)),
+        }))
+    }
+}
+
+impl GssapiExchange for FakeKerberos {
+    fn advance(self: Box<Self>, message: &[u8]) -> GssapiStep {
+        GssapiStep::Authenticated {
+            user: String::from_utf8_lossy(message).into(),
+        }
+    }
+}
+
+fn with_kerberos() -> Admission {
+    let mut admission = admission(true, Some(60));
+    admission.terms.mechanisms = vec![SaslMechanism::Gssapi];
+    admission.verifiers.kerberos = Some(Arc::new(FakeKerberos));
+    admission
+}
+
+#[test]
+fn a_kerberos_session_needs_no_stored_user_and_keeps_its_principal() {
+    let mut talk = Talk::new(with_kerberos());
+    for (user, code) in [("app", 0), ("app", 0), ("web", 58)] {
+        assert_eq!(talk.handshake("GSSAPI", 1).0.error_code, 0);
+        assert_eq!(talk.token("ticket").0.auth_bytes[..], [0xFF]);
+        assert!(matches!(
+            talk.judged(ApiKey::Metadata),
+            Disposition::Close(_)
+        ));
+        assert_eq!(talk.token(user).0.error_code, code);
+        assert_eq!(*talk.authenticator.principal(), Principal::user("app"));
+        assert!(talk.reconfigure(with_kerberos()));
+        talk.after(50);
+    }
+    assert!(!talk.reconfigure(admission(true, None)));
+}
+
+#[test]
+fn a_kerberos_failure_tells_a_rejection_from_an_outage() {
+    let rejected = Attempt::Rejected(Rejection::Kerberos("the ticket expired".into()));
+    for (token, attempt) in [("old", rejected), ("busy", Attempt::Unavailable)] {
+        let mut talk = Talk::new(with_kerberos());
+        talk.handshake("GSSAPI", 0);
+        let reply = talk.say(token.into());
+        assert_eq!(reply.attempt, Some((SaslMechanism::Gssapi, attempt)));
+        assert!(reply.closes.is_some());
+    }
+}
+
+#[test]
+fn a_kerberos_token_may_come_without_a_handshake_where_it_is_offered() {
+    let mut talk = Talk::new(admission(true, None));
+    talk.authenticator.detect_gssapi(b"\x60");
+    assert_eq!(
+        talk.judged(ApiKey::Metadata),
+        Disposition::Close(AuthError::Required)
+    );
+
+    let mut talk = Talk::new(with_kerberos());
+    talk.authenticator.detect_gssapi(b"\x60");
+    assert_eq!(talk.say("\x60".into()).chunks.concat(), [0, 0, 0, 1, 0xFF]);
+    assert!(talk.authenticator.accepts_empty_frame());
+    assert!(talk.say("app".into()).chunks.is_empty());
+    talk.authenticator.detect_gssapi(b"\x60");
+    assert_eq!(talk.judged(ApiKey::Metadata), Disposition::Serve);
+    assert!(!talk.authenticator.accepts_empty_frame());
 }

@@ -47,6 +47,8 @@ pub enum Rejection {
     Password { user: String },
     #[error("an OAUTHBEARER login failed: {0}")]
     Token(TokenError),
+    #[error("a Kerberos login failed: {0}")]
+    Kerberos(String),
     #[error("the client's {0} message is malformed")]
     Malformed(&'static str),
     #[error("the authorization id is not the authenticated user")]

@@ -64,12 +64,13 @@ pub(super) enum SaslFraming {
 
 impl SaslFraming {
     /// `lifetime`: of the session that this message completes, if it expires.
-    pub fn message(&self, message: String, lifetime: Option<Duration>) -> Reply {
+    pub fn message(&self, message: impl Into<Bytes>, lifetime: Option<Duration>) -> Reply {
+        let message: Bytes = message.into();
         match self {
             Self::Raw => {
                 let mut frame = BytesMut::with_capacity(4 + message.len());
                 frame.put_u32(message.len() as u32);
-                frame.put_slice(message.as_bytes());
+                frame.put_slice(&message);
                 Reply {
                     chunks: vec![frame.freeze()],
                     ..Reply::default()
@@ -78,7 +79,7 @@ impl SaslFraming {
             Self::SaslAuthenticate(header) => {
                 let lifetime = lifetime.map_or(0, |l| i64::try_from(l.as_millis()).unwrap_or(0));
                 let response = message!(SaslAuthenticateResponse {
-                    auth_bytes: Bytes::from(message),
+                    auth_bytes: message,
                     session_lifetime_ms: lifetime,
                 });
                 Reply::response(header, response)

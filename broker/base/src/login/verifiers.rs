@@ -1,6 +1,7 @@
 //! Verifies the secrets of PLAIN and OAUTHBEARER, which may have to wait for a thread or for signing keys.
 
 use super::error::Rejection;
+use super::gssapi::GssapiAcceptor;
 use super::messages::Credentials;
 use super::oauth::{TokenError, TokenVerifier};
 use super::passwords::{PasswordError, PasswordVerifier};
@@ -16,6 +17,8 @@ pub struct Verifiers {
     pub passwords: Arc<PasswordVerifier>,
     /// `None` without `oauth.jwks`.
     pub tokens: Option<Arc<TokenVerifier>>,
+    /// `None` without `kerberos.keytab_file`.
+    pub kerberos: Option<Arc<dyn GssapiAcceptor>>,
 }
 
 /// Clones are equal.

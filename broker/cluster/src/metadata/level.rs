@@ -18,7 +18,7 @@
 //! | 14 | mirroring: links, mirror topics and their log entries |
 //! | 15 | logged expiration and compact state of producers; recorded losses of links and backups; S3 host names in use |
 //! | 16 | catch-up that its receiver paces; checks and repairs of replica placement; topics that a restore left behind; forgotten producers and the floor of producer IDs |
-//! | 17 | the topic settings of Kafka 3 (`topic_config::since`); `metadata.version` for Kafka's tools; a floor of producer IDs for each deleted topic's name; the schema registry |
+//! | 17 | the topic settings of Kafka 3 (`topic_config::since`); `metadata.version` for Kafka's tools; a floor of producer IDs for each deleted topic's name; the schema registry; GSSAPI in dynamic configuration |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 

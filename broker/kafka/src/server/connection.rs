@@ -323,8 +323,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
     fn parse_frame(&mut self) -> Result<bool, FrameError> {
         let authenticator = &mut self.connection.authenticator;
         let limit = authenticator.frame_bytes_max(self.limits.frame_bytes_max);
-        let Some((frame, memory)) = self.inbox.next_frame(limit)? else {
-            return Ok(false);
+        let (frame, memory) = match self.inbox.next_frame(limit) {
+            Ok(Some(next)) => next,
+            Ok(None) => return Ok(false),
+            Err(FrameError::Zero) if authenticator.accepts_empty_frame() => {
+                self.inbox.take_empty_frame()
+            }
+            Err(error) => return Err(error),
         };
         let now = Instant::now();
         if authenticator.has_expired(kind(&frame), now) {
@@ -343,6 +348,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         memory: MemoryPermit,
     ) -> Result<(), CloseReason> {
         let authenticator = &mut self.connection.authenticator;
+        authenticator.detect_gssapi(&frame);
         match authenticator.classify(kind(&frame), Instant::now()) {
             Disposition::Serve => {
                 self.pipeline.started(&frame);

@@ -16,7 +16,7 @@ settings! {
         policy: Policy,
     };
 
-    /// Enabled SASL mechanisms: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER.
+    /// Enabled SASL mechanisms: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER, GSSAPI.
     mechanisms: Vec<String> = vec![], alias "sasl.enabled.mechanisms", dynamic => ();
 
     /// Offer PLAIN and OAUTHBEARER on connections without TLS, where anyone on the network can read
@@ -78,14 +78,17 @@ pub enum SaslMechanism {
     Scram(Mechanism),
     Plain,
     OAuthBearer,
+    /// Kerberos.
+    Gssapi,
 }
 
 impl SaslMechanism {
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::Scram(Mechanism::Sha512),
         Self::Scram(Mechanism::Sha256),
         Self::Plain,
         Self::OAuthBearer,
+        Self::Gssapi,
     ];
 
     /// The name in `auth.mechanisms` and in SaslHandshake.
@@ -94,6 +97,7 @@ impl SaslMechanism {
             Self::Scram(mechanism) => mechanism.name(),
             Self::Plain => "PLAIN",
             Self::OAuthBearer => "OAUTHBEARER",
+            Self::Gssapi => "GSSAPI",
         }
     }
 
@@ -103,7 +107,7 @@ impl SaslMechanism {
 
     /// Whether the client sends its password or token itself, rather than a proof of it.
     pub fn is_cleartext(self) -> bool {
-        !matches!(self, Self::Scram(_))
+        matches!(self, Self::Plain | Self::OAuthBearer)
     }
 }
 

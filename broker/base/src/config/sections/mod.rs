@@ -11,6 +11,7 @@ pub mod compat;
 pub mod console;
 pub mod group;
 pub mod kafka;
+pub mod kerberos;
 pub mod limits;
 pub mod listener;
 pub mod log;

@@ -24,6 +24,7 @@ pub use super::error::ConfigError;
 pub use super::raw::RawConfig;
 pub use super::sections::auth::{Acls, AuthConfig, FirstUsers, SaslMechanism};
 pub use super::sections::kafka::{KafkaConfig, ReplicaSelector};
+pub use super::sections::kerberos::KerberosConfig;
 pub use super::sections::listener::{AcceptConfig, ListenerConfig, ListenerSecurity};
 pub use super::sections::oauth::{JwksLocation, OAuthConfig};
 pub use super::sections::resources::StartupTopic;

@@ -8,6 +8,7 @@ use crate::config::error::ConfigError;
 use crate::config::group::GroupDefaults;
 use crate::config::raw::RawConfig;
 use crate::config::sections::auth::{Acls, AuthConfig, FirstUsers};
+use crate::config::sections::kerberos::{self, KerberosConfig};
 use crate::config::sections::limits::{LimitsConfig, RawLimits};
 use crate::config::sections::oauth::{self, OAuthConfig};
 use crate::config::sections::tls::{TlsFiles, TlsMode};
@@ -36,6 +37,7 @@ pub struct Config {
     pub crl_file: Option<std::path::PathBuf>,
     pub auth: AuthConfig,
     pub oauth: Option<OAuthConfig>,
+    pub kerberos: Option<KerberosConfig>,
     pub first_users: FirstUsers,
     pub group: GroupConfig,
     pub share: ShareConfig,
@@ -144,6 +146,7 @@ impl Config {
             crl_file: tls_files::crl_file(raw)?,
             auth: security::auth(raw, authenticates)?,
             oauth: oauth::resolve(&raw.oauth)?,
+            kerberos: kerberos::resolve(&raw.kerberos)?,
             first_users: FirstUsers {
                 file: optional(&raw.auth.first_user_file)?,
                 inline: Vec::new(),

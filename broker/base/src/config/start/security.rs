@@ -131,6 +131,9 @@ fn mechanisms(
                 "OAUTHBEARER needs oauth.jwks, oauth.issuer and oauth.audience",
             ))
         }
+        Some(SaslMechanism::Gssapi) if raw.kerberos.keytab_file.is_empty() => Err(
+            ConfigError::security("auth.mechanisms", "GSSAPI needs kerberos.keytab_file"),
+        ),
         Some(mechanism) => Ok(mechanism),
         None => Err(ConfigError::Range {
             key: "auth.mechanisms",
@@ -176,6 +179,7 @@ pub(super) fn may_be_exposed(
 pub(super) fn plaintext_warning(name: &str, terms: &ListenerSecurity) -> Option<String> {
     let secrets = match terms.mechanisms.iter().any(|m| m.is_cleartext()) {
         true => "passwords and tokens",
+        false if terms.mechanisms == [SaslMechanism::Gssapi] => "take over connections",
         false => "SCRAM exchanges, from which weak passwords can be guessed",
     };
     (terms.tls == TlsMode::Off && !terms.mechanisms.is_empty()).then(|| {
@@ -298,7 +302,8 @@ mod tests {
         assert!(wrong(|r| r.tls.key_file = "x".into()).contains("needs tls.cert_file"));
         assert!(wrong(|r| r.tls.ca_file = "x".into()).contains("needs tls.cert_file"));
         assert!(wrong(|r| r.tls.client_certificates = "required".into()).contains("tls.ca_file"));
-        assert!(wrong(|r| r.auth.mechanisms = vec!["GSSAPI".into()]).contains("SCRAM-SHA-512"));
+        assert!(wrong(|r| r.auth.mechanisms = vec!["NTLM".into()]).contains("SCRAM-SHA-512"));
+        assert!(wrong(|r| r.auth.mechanisms = vec!["GSSAPI".into()]).contains("keytab_file"));
         assert!(wrong(|r| r.auth.session_ms = 500).contains("at least 10000"));
         assert!(wrong(|r| r.auth.super_users = "root".into()).contains("User:ann"));
         assert!(wrong(|r| r.auth.acls = "yes".into()).contains("on, log, off"));

@@ -28,6 +28,9 @@ const TIERED_STORAGE: u32 = 13;
 /// From here on the topic settings that Kafka 4 removed are known.
 const KAFKA_3_SETTINGS: u32 = 17;
 
+/// From here on GSSAPI is a SASL mechanism.
+const KERBEROS: u32 = 17;
+
 /// Builds below that level keep no larger batch.
 const BATCH_BYTES_MAX_BELOW: usize = 48 << 20;
 
@@ -47,6 +50,9 @@ pub fn since(name: &str, value: &str) -> u32 {
         .any(|s| s.name == name && s.key.starts_with("remote."));
     if enables_tiering || is_bucket_setting || name == table::BACKUP {
         return TIERED_STORAGE;
+    }
+    if name == "sasl.enabled.mechanisms" && value.contains("GSSAPI") {
+        return KERBEROS;
     }
     let is_cleartext = |word: &str| matches!(word.trim(), "PLAIN" | "OAUTHBEARER");
     if name == "sasl.enabled.mechanisms" && value.split(',').any(is_cleartext) {
@@ -94,6 +100,7 @@ mod tests {
             ("sasl.enabled.mechanisms", "SCRAM-SHA-256,SCRAM-SHA-512", 1),
             ("sasl.enabled.mechanisms", "SCRAM-SHA-256, PLAIN", 10),
             ("sasl.enabled.mechanisms", "OAUTHBEARER", 10),
+            ("sasl.enabled.mechanisms", "PLAIN, GSSAPI", 17),
             ("cleanup.policy", "compact, delete", 1),
             ("preallocate", " true ", 1),
             ("preallocate", "True", 3),

@@ -73,7 +73,11 @@ const HARMLESS: &[(&str, &str)] = &[
     ("sasl.mechanism", FOR_CLIENTS),
     ("security.protocol", FOR_CLIENTS),
     ("client.listener.name", FOR_CLIENTS),
-    ("sasl.kerberos.", "Kerberos is not supported"),
+    ("sasl.kerberos.principal.to.local.rules", NOT_USED),
+    (
+        "sasl.kerberos.",
+        "brokers accept Kerberos tickets, and obtain none",
+    ),
     (
         "sasl.jaas.config",
         "it defines no users for a listener with PLAIN",

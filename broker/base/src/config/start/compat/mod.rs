@@ -9,6 +9,7 @@ mod advertised_host;
 mod general;
 mod host;
 mod inline;
+mod kerberos;
 mod limits;
 mod listeners;
 mod oauth;
@@ -49,8 +50,9 @@ pub(super) fn translate(
     advertised_host::translate(&mut t, &mut listeners);
     let mut tables = listeners::tables(&mut t, &listeners);
     tls::translate(&mut t, &listeners.client, &rpc, &mut tables);
-    let with_tokens = sasl::translate(&mut t, &listeners.client, &mut tables);
+    let (with_tokens, with_kerberos) = sasl::translate(&mut t, &listeners.client, &mut tables);
     oauth::translate(&mut t, &with_tokens);
+    kerberos::translate(&mut t, &with_kerberos);
     listeners::set(&mut t, &listeners, tables, rpc.is_exposed);
     quorum::warn_if_open(&mut t, &rpc);
     general::translate(&mut t);

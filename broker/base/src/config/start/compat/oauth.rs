@@ -2,7 +2,7 @@
 
 use super::listeners::Listener;
 use super::properties::Property;
-use super::sasl::{OAUTH, jaas_modules, lookup};
+use super::sasl::{OAUTH, jaas_modules, lookup, set_shared};
 use super::sources::jvm_option;
 use super::translator::Translator;
 use crate::config::raw::SETTINGS;
@@ -54,27 +54,12 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &[&Listener]) {
     {
         let values = listeners.iter().map(|l| lookup(t, l, OAUTH, setting.name));
         let values = values.collect();
-        set_shared(t, setting.key, values);
+        set_shared(t, OAUTH, setting.key, values);
     }
     let truststores = listeners.iter().map(|l| jwks_truststore(t, l)).collect();
-    set_shared(t, "oauth.ca_file", truststores);
+    set_shared(t, OAUTH, "oauth.ca_file", truststores);
     for property in t.properties.unused() {
         check_remaining(t, &property);
-    }
-}
-
-/// `values`: one for each listener.
-fn set_shared(t: &mut Translator<'_>, key: &str, values: Vec<Option<Property>>) {
-    let Some(first) = values.iter().flatten().next() else {
-        return;
-    };
-    let is_same = |other: &Option<Property>| other.as_ref().is_some_and(|p| p.value == first.value);
-    match values.iter().all(is_same) || t.native.has(key) {
-        true => t.set(key, first.value.as_str(), first),
-        false => t.refuse(
-            first,
-            "it must be the same on all listeners with OAUTHBEARER",
-        ),
     }
 }
 

@@ -40,6 +40,7 @@ impl Property {
     pub fn is_unset(&self) -> bool {
         let has_meaning = self.name == "log.cleanup.policy"
             || self.name == "ssl.principal.mapping.rules"
+            || self.is("sasl.kerberos.principal.to.local.rules")
             // A listener without mechanisms does not inherit those of the others.
             || (self.name.starts_with("listener.name.") && self.is("sasl.enabled.mechanisms"));
         self.value.is_empty() && !has_meaning

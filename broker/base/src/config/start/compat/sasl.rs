@@ -11,7 +11,8 @@ use toml::Table;
 
 const PLAIN: &str = "PLAIN";
 pub(super) const OAUTH: &str = "OAUTHBEARER";
-const MECHANISMS: [&str; 4] = [PLAIN, "SCRAM-SHA-256", "SCRAM-SHA-512", OAUTH];
+pub(super) const GSSAPI: &str = "GSSAPI";
+const MECHANISMS: [&str; 5] = [PLAIN, "SCRAM-SHA-256", "SCRAM-SHA-512", OAUTH, GSSAPI];
 
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const CALLBACK_HANDLER: &str = "sasl.server.callback.handler.class";
@@ -26,13 +27,14 @@ const AUTHORIZERS: [&str; 3] = [
 /// Passwords by user name.
 type Users = BTreeMap<String, String>;
 
-/// `tables`: one for each of `listeners`. Returns the listeners with OAUTHBEARER.
+/// `tables`: one for each of `listeners`. Returns the listeners with OAUTHBEARER, and those with GSSAPI.
 pub(super) fn translate<'l>(
     t: &mut Translator<'_>,
     listeners: &'l [Listener],
     tables: &mut [Table],
-) -> Vec<&'l Listener> {
-    let (mut with_passwords, mut with_tokens) = (Vec::new(), Vec::new());
+) -> (Vec<&'l Listener>, Vec<&'l Listener>) {
+    let (mut with_passwords, mut with_tokens, mut with_kerberos) =
+        (Vec::new(), Vec::new(), Vec::new());
     for (listener, table) in listeners.iter().zip(tables.iter_mut()) {
         let mechanisms = match listener.protocol.sasl {
             true => mechanisms(t, listener),
@@ -50,18 +52,21 @@ pub(super) fn translate<'l>(
         if let Some(shortest) = sessions.iter().min_by_key(|p| p.value.parse::<u64>().ok()) {
             set_number(t, table, "auth.session_ms", shortest);
         }
-        if mechanisms.iter().any(|m| m != OAUTH) {
+        if mechanisms.iter().any(|m| m != OAUTH && m != GSSAPI) {
             with_passwords.push((listener, mechanisms.iter().any(|m| m == PLAIN)));
         }
         if mechanisms.iter().any(|m| m == OAUTH) {
             with_tokens.push(listener);
+        }
+        if mechanisms.iter().any(|m| m == GSSAPI) {
+            with_kerberos.push(listener);
         }
         set_field(t, table, "auth.mechanisms", mechanisms);
     }
     users(t, &with_passwords);
     let is_secured = listeners.iter().find(|l| !l.protocol.is_plaintext());
     authorizer(t, is_secured);
-    with_tokens
+    (with_tokens, with_kerberos)
 }
 
 /// The most specific value: for the listener and mechanism, for the listener, or for all.
@@ -74,6 +79,26 @@ pub(super) fn lookup(
     let specific = format!("{mechanism}.{name}");
     let specific = t.properties.prefixed(&listener.name, &specific);
     specific.or_else(|| t.properties.for_listener(&listener.name, name))
+}
+
+/// `values`: one for each listener with the mechanism.
+pub(super) fn set_shared(
+    t: &mut Translator<'_>,
+    mechanism: &str,
+    key: &str,
+    values: Vec<Option<Property>>,
+) {
+    let Some(first) = values.iter().flatten().next() else {
+        return;
+    };
+    let is_same = |other: &Option<Property>| other.as_ref().is_some_and(|p| p.value == first.value);
+    match values.iter().all(is_same) || t.native.has(key) {
+        true => t.set(key, first.value.as_str(), first),
+        false => t.refuse(
+            first,
+            format!("it must be the same on all listeners with {mechanism}"),
+        ),
+    }
 }
 
 fn mechanisms(t: &mut Translator<'_>, listener: &Listener) -> Vec<String> {
@@ -90,10 +115,13 @@ fn mechanisms(t: &mut Translator<'_>, listener: &Listener) -> Vec<String> {
         }
         return native.split(',').map(str::to_owned).collect();
     }
+    if enabled.is_none() {
+        // Kafka's default.
+        return vec![GSSAPI.to_owned()];
+    }
     let Some(enabled) = enabled.filter(|p| p.items().next().is_some()) else {
         let why = format!(
-            "{name} names no mechanism, and logd lacks Kafka's default, GSSAPI: set sasl.enabled.mechanisms to some of \
-             {supported}"
+            "{name} names no mechanism: set sasl.enabled.mechanisms to some of {supported}"
         );
         t.refuse(&listener.source, why);
         return Vec::new();
@@ -124,14 +152,20 @@ fn check_callback_handler(t: &mut Translator<'_>, listener: &Listener, mechanism
         return;
     };
     let is_stock = handler.value.starts_with("org.apache.kafka.")
-        && ["OAuthBearerValidator", "PlainServer", "ScramServer"]
-            .iter()
-            .any(|kind| handler.value.ends_with(&format!(".{kind}CallbackHandler")));
+        && [
+            "OAuthBearerValidator",
+            "PlainServer",
+            "ScramServer",
+            "SaslServer",
+        ]
+        .iter()
+        .any(|kind| handler.value.ends_with(&format!(".{kind}CallbackHandler")));
     if !is_stock {
         let instead = match mechanism {
             OAUTH => {
                 "set sasl.oauthbearer.jwks.endpoint.url, .expected.issuer and .expected.audience"
             }
+            GSSAPI => "map principals with sasl.kerberos.principal.to.local.rules",
             _ => "create the users with auth.first_user_file or `logctl user set`",
         };
         t.refuse(

@@ -1,4 +1,5 @@
 mod broker_settings;
+mod kerberos;
 mod strictness;
 
 use super::host::Host;
@@ -350,8 +351,8 @@ fn what_cannot_be_honoured_stops_the_start() {
     for (line, expected) in [
         ("KAFKA_SASL_ENABLED_MECHANISMS=", "GSSAPI"),
         (
-            "KAFKA_SASL_ENABLED_MECHANISMS=PLAIN,GSSAPI",
-            "remove \"GSSAPI\"",
+            "KAFKA_SASL_ENABLED_MECHANISMS=PLAIN,NTLM",
+            "remove \"NTLM\"",
         ),
         (cleartext.as_str(), "LOGD_AUTH__CLEARTEXT_WITHOUT_TLS=true"),
         (
