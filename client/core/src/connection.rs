@@ -194,6 +194,26 @@ impl Connection {
         self.start(request, cap, timeout).await?.wait().await
     }
 
+    /// Like [`call`](Connection::call), for an API that is no [`ApiKey`]. `None` if the broker lacks it.
+    pub async fn call_unserved<R: RequestResponsePair>(
+        &self,
+        request: &R,
+        mut versions: RangeInclusive<i16>,
+        timeout: Duration,
+    ) -> Result<Option<R::Response>, RequestError> {
+        let Some(theirs) = self.versions.get(&R::API_KEY.value()) else {
+            return Ok(None);
+        };
+        let version = versions.rfind(|version| theirs.contains(version));
+        let version = version.ok_or_else(|| self.unsupported(R::NAME))?;
+        self.link
+            .start(request, version, timeout)
+            .await?
+            .wait()
+            .await
+            .map(Some)
+    }
+
     /// Queues a request; requests started one after the other reach the broker in that order.
     ///
     /// `cap` is the highest version whose fields the caller fills.

@@ -1,6 +1,7 @@
 //! Kafka requests as they are, and other internals that mirroring and `logd-client-tools` need.
 //! Not a stable interface.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use logd_proto::api::served::ApiKey;
@@ -27,20 +28,10 @@ pub async fn metadata(
     client.cluster.metadata(topics).await
 }
 
-/// The number of ACLs that `logctl export` carries, and descriptions of the others.
-///
-/// # Errors
-/// If the cluster has no authorizer, or refuses the request.
-pub async fn count_acls(client: &Client) -> Result<(usize, Vec<String>), AdminError> {
-    let mut omitted = Vec::new();
-    let acls = client.admin().describe_acls(&mut omitted).await?;
-    Ok((acls.len(), omitted))
-}
-
 /// The ACLs that [`Acl`] can express. Descriptions of the others are added to `omitted`.
 ///
 /// # Errors
-/// As [`count_acls`].
+/// If the cluster has no authorizer, or refuses the request.
 pub async fn describe_acls(
     admin: &Admin,
     omitted: &mut Vec<String>,
@@ -192,6 +183,20 @@ impl RawConnection {
     {
         let queued = self.connection.start(request, version_max, self.timeout);
         Ok(queued.await?.wait())
+    }
+
+    /// Calls an API that logd does not serve, in one of `versions`. `None` if the broker does not serve it either.
+    ///
+    /// # Errors
+    /// As [`call`](Self::call).
+    pub async fn call_unserved<R: RequestResponsePair>(
+        &self,
+        request: &R,
+        versions: RangeInclusive<i16>,
+    ) -> Result<Option<R::Response>, RequestError> {
+        self.connection
+            .call_unserved(request, versions, self.timeout)
+            .await
     }
 
     /// Uses the highest common version up to `version_max`.

@@ -1,5 +1,6 @@
 //! Examines a source for what a link would not carry over.
 
+use super::check_security::check_security;
 use crate::context::MirrorContext;
 use crate::error::{MirrorError, Result};
 use crate::fetch::describe_unreadable;
@@ -8,8 +9,7 @@ use crate::source::{FetchLimits, FetchPosition, Source, SourceConnection, Source
 use crate::status::cluster_status;
 use crate::sync::{TopicSync, finding, is_share_group};
 use logd_base::config::topic::TopicConfig;
-use logd_client_core::error::AdminError;
-use logd_client_core::{Admin, ErrorCode, OffsetAt, raw};
+use logd_client_core::{Admin, OffsetAt};
 use logd_cluster::{Coverage, LinkOptions, StoredKind};
 use logd_proto::record_batch::batches;
 use logd_proto::rpc::internal::mirror::{CheckResponse, Finding};
@@ -22,8 +22,6 @@ const SIZES_TIMEOUT: Duration = Duration::from_secs(20);
 /// A first copy, or an outage, can easily last this long.
 const SHORT_TOMBSTONE_RETENTION_MS: i64 = 3_600_000;
 const TOMBSTONE_RETENTION_MS_MIN: i64 = 60_000;
-
-const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 
 pub async fn check(
     context: &MirrorContext,
@@ -69,7 +67,9 @@ pub async fn check(
             .findings
             .extend(why.map(|why| finding(false, format!("group {}", group.listing.id), why)));
     }
-    Box::pin(check_security(&source, &mut response.findings)).await;
+    response
+        .findings
+        .extend(Box::pin(check_security(context, &source)).await);
     response
         .findings
         .extend(Box::pin(check_old_clients(&source)).await);
@@ -95,17 +95,11 @@ async fn check_old_clients(source: &Source) -> Vec<Finding> {
     const VERSIONS: &str = "the source serves Produce 0-2, Fetch 0-3, OffsetCommit 0 and OffsetFetch 0, which logd does not: \
         upgrade the clients that use them. In recent releases of Kafka 3, the metric DeprecatedRequestsPerSec shows them";
     const OFFSETS_TOPIC: &str = "programs that read __consumer_offsets must understand value version 4, as Burrow does from 1.9.5";
-    let is_old = async {
-        let mut last = Err(MirrorError::missing());
-        for broker in source.client.admin().describe_cluster().await?.brokers {
-            last = source.open(broker.id).await;
-            if last.is_ok() {
-                break;
-            }
-        }
-        last.map(|connection| connection.serves_old_clients())
-    };
-    match is_old.await {
+    match source
+        .open_any()
+        .await
+        .map(|connection| connection.serves_old_clients())
+    {
         Ok(true) => [VERSIONS, OFFSETS_TOPIC]
             .map(|why| finding(false, SUBJECT, why))
             .into(),
@@ -292,100 +286,4 @@ async fn check_space(
             .push(finding(options.from_timestamp.is_none(), "disk", why));
     }
     Ok(())
-}
-
-async fn check_security(source: &Source, findings: &mut Vec<Finding>) {
-    const EXPORT: &str =
-        "a link does not copy them: run `logctl export` on the source and `logctl apply` here";
-    let admin = source.client.admin();
-    let mut report = |subject: &str, result: Result<Vec<String>, AdminError>| match result {
-        Ok(messages) => findings.extend(
-            messages
-                .iter()
-                .map(|message| finding(false, subject, message)),
-        ),
-        Err(error) if error.kafka_code() == Some(ErrorCode::SecurityDisabled) => {}
-        Err(error) => findings.push(finding(false, subject, format!("not examined: {error}"))),
-    };
-    let counted = |count: usize, advice: &str| {
-        Vec::from_iter((count > 0).then(|| format!("the source has {count}; {advice}")))
-    };
-    let acls = raw::count_acls(&source.client)
-        .await
-        .map(|(count, omitted)| {
-            let omitted = omitted
-                .iter()
-                .map(|acl| format!("logd has no equivalent of {acl}"));
-            counted(count, EXPORT).into_iter().chain(omitted).collect()
-        });
-    report("ACLs", acls);
-    report(
-        "quotas",
-        admin
-            .quotas()
-            .await
-            .map(|quotas| counted(quotas.len(), EXPORT)),
-    );
-    let users = admin.users().await;
-    report(
-        "SCRAM users",
-        users.map(|users| {
-            counted(
-                users.len(),
-                "their passwords cannot be read, so set them again here",
-            )
-        }),
-    );
-    report("logins", login_findings(&admin).await);
-}
-
-async fn login_findings(admin: &Admin) -> Result<Vec<String>, AdminError> {
-    let broker = admin
-        .describe_cluster()
-        .await?
-        .brokers
-        .first()
-        .map(|broker| broker.id);
-    let settings = admin.broker_settings(broker).await?;
-    let value = |name: &str| {
-        settings
-            .iter()
-            .find(|setting| setting.name == name)?
-            .value
-            .as_deref()
-    };
-    let list = |name: &str| {
-        value(name)
-            .unwrap_or_default()
-            .split(',')
-            .map(str::trim)
-            .filter(|item| !item.is_empty())
-    };
-    let mut messages = Vec::new();
-    // Kafka enables GSSAPI by default, which matters only on a listener with SASL.
-    for (listener, _) in list("listeners").filter_map(|listener| listener.split_once("://")) {
-        let mut protocols =
-            list("listener.security.protocol.map").filter_map(|pair| pair.split_once(':'));
-        let protocol = protocols
-            .find(|(name, _)| name.eq_ignore_ascii_case(listener))
-            .map_or(listener, |(_, protocol)| protocol);
-        let own = format!(
-            "listener.name.{}.sasl.enabled.mechanisms",
-            listener.to_lowercase()
-        );
-        let mechanisms = list(if value(&own).is_some() {
-            &own
-        } else {
-            "sasl.enabled.mechanisms"
-        });
-        for mechanism in mechanisms.filter(|_| protocol.starts_with("SASL")) {
-            messages.push(match MECHANISMS.contains(&mechanism) {
-                true => format!("listener {listener} offers {mechanism}: enable it here too"),
-                false => {
-                    format!("listener {listener} offers {mechanism}, which logd does not support")
-                }
-            });
-        }
-    }
-    Ok(messages)
 }

@@ -3,6 +3,7 @@
 mod acknowledge;
 mod change;
 mod check;
+mod check_security;
 mod refresh;
 mod verify;
 

@@ -11,7 +11,11 @@ use logd_proto::messages::list_offsets_request::{ListOffsetsPartition, ListOffse
 use logd_proto::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use logd_proto::messages::{ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use logd_proto::messages::{
+    DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ListOffsetsRequest,
+    OffsetForLeaderEpochRequest,
+};
 use logd_proto::{ErrorCode, Uuid, message};
 use logd_replication::partition::EpochEnd;
 use std::collections::BTreeMap;
@@ -141,6 +145,17 @@ impl SourceConnection {
     /// Whether the broker serves the request versions that Kafka 4 removed.
     pub fn serves_old_clients(&self) -> bool {
         self.connection.advertises(ApiKey::Fetch, 0)
+    }
+
+    pub async fn scram_users(&self) -> Result<DescribeUserScramCredentialsResponse> {
+        let request = message!(DescribeUserScramCredentialsRequest { users: None });
+        Ok(self.connection.call(&request, 0).await?)
+    }
+
+    /// `None` if the source lacks this API. The response contains the tokens' secrets, so it must not be logged.
+    pub async fn delegation_tokens(&self) -> Result<Option<DescribeDelegationTokenResponse>> {
+        let request = message!(DescribeDelegationTokenRequest { owners: None });
+        Ok(self.connection.call_unserved(&request, 1..=3).await?)
     }
 
     fn fetch_version(&self, has_ids: bool) -> i16 {

@@ -82,6 +82,18 @@ impl Source {
         }
     }
 
+    /// A connection to the first broker that accepts one.
+    pub async fn open_any(&self) -> Result<SourceConnection> {
+        let mut last = Err(MirrorError::missing());
+        for broker in self.client.admin().describe_cluster().await?.brokers {
+            last = self.open(broker.id).await;
+            if last.is_ok() {
+                break;
+            }
+        }
+        last
+    }
+
     /// Connects with a Kafka client file, and learns the cluster's ID.
     pub async fn connect(file: PathBuf, expected_id: Option<&str>) -> Result<Self> {
         let name = file.display().to_string();
