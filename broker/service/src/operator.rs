@@ -3,7 +3,7 @@
 //! With TLS between brokers, an operator is known by its certificate and is subject to the ACLs on the cluster. Brokers may
 //! make every call. So may everybody on a port without TLS.
 
-use logd_base::access::{AUDIT, Asker, Operation, Resource};
+use logd_base::access::{AUDIT, Asker, Operation, Principal, Resource};
 use logd_base::config::live::DynamicConfig;
 use logd_cluster::Cluster;
 use logd_network::authorizer::Authorizer;
@@ -96,6 +96,17 @@ impl OperatorAuthorizer {
             );
         }
         allowed.map(|()| &access.cluster)
+    }
+
+    /// Whether `auth.super_users` names this user.
+    pub fn is_super_user(&self, name: &str) -> Result<bool, Status> {
+        let now = self.access()?.settings.snapshot();
+        Ok(now
+            .config
+            .auth
+            .policy
+            .super_users
+            .contains(Principal::user(name).as_str()))
     }
 
     fn access(&self) -> Result<&ClusterAccess, Status> {

@@ -16,6 +16,7 @@ mod recover;
 mod security;
 mod share_records;
 mod status;
+mod user_import;
 
 pub use security::SecurityReporter;
 
@@ -531,6 +532,15 @@ impl Admin for OperatorService {
         let trusted = ready.cluster.brokers.trust(node_id, identity).await;
         trusted.map_err(|e| status::trust(&e))?;
         Ok(Response::new(api::Done {}))
+    }
+
+    async fn import_users(
+        &self,
+        request: Request<api::ImportUsersRequest>,
+    ) -> Answer<api::ImportUsersResponse> {
+        user_import::import(&self.authorizer, request)
+            .await
+            .map(Response::new)
     }
 
     async fn describe_search(&self, _: Request<api::DescribeSearchRequest>) -> Answer<api::Search> {

@@ -59,3 +59,4 @@ mod transactions;
 mod tree;
 mod units;
 mod unreported_broker;
+mod user_import;

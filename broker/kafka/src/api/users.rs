@@ -5,7 +5,9 @@
 //! Not here: logins, and where users are kept (`cluster`).
 
 use super::{Context, Services, errors};
-use logd_base::access::{Kind, Operation, Principal, Resource, StoredKeys, UserChange, Users};
+use logd_base::access::{
+    Kind, Operation, Principal, Resource, StoredKeys, USER_BYTES_MAX, UserChange, Users,
+};
 use logd_proto::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -22,9 +24,6 @@ use logd_proto::{ErrorCode, StrBytes, message};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
-
-/// Names and salts are as long at most: each snapshot of the metadata has all of them.
-const BYTES_MAX: usize = 1_024;
 
 /// The code, and a sentence for the user.
 type Refused = (ErrorCode, String);
@@ -228,9 +227,9 @@ fn upsertion(wanted: &ScramCredentialUpsertion) -> Result<UserChange, Refused> {
             "there can be {least} to {most} iterations"
         )));
     }
-    if wanted.name.len().max(wanted.salt.len()) > BYTES_MAX {
+    if wanted.name.len().max(wanted.salt.len()) > USER_BYTES_MAX {
         return Err(unacceptable(format!(
-            "a name and a salt can have {BYTES_MAX} bytes each"
+            "a name and a salt can have {USER_BYTES_MAX} bytes each"
         )));
     }
     let salted = SaltedPassword::from_bytes(mechanism, &wanted.salted_password);

@@ -2,6 +2,7 @@
 //!
 //! Promise: a new password is typed twice, unseen, or comes from a file. It is no argument.
 
+mod import;
 pub mod key;
 
 use std::path::PathBuf;
@@ -26,6 +27,8 @@ pub enum Action {
         #[arg(long, value_name = "FILE")]
         new_password_file: Option<PathBuf>,
     },
+    /// Copy Kafka's stored SCRAM credentials, so that its users keep their passwords
+    Import(import::Import),
     /// List users
     #[command(visible_alias = "ls")]
     List,
@@ -94,6 +97,7 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
             ));
         }
         Action::Key { rpc, action } => return key::run(context, rpc, action).await,
+        Action::Import(import) => return import::run(context, import).await,
         Action::List => {
             let users = context.connect().await?.admin().users().await?.into_iter();
             let users = users.map(|user| User {

@@ -794,6 +794,92 @@ pub struct TrustBrokerRequest {
     #[prost(string, tag = "2")]
     pub identity: ::prost::alloc::string::String,
 }
+/// Never log this message: its keys allow passwords to be guessed offline.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportUsersRequest {
+    /// At most 500, each named once.
+    #[prost(message, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<ImportedUser>,
+    /// Replace all credentials of users that exist.
+    #[prost(bool, tag = "2")]
+    pub overwrite: bool,
+    /// Without it, nothing changes, and the response is the plan.
+    #[prost(bool, tag = "3")]
+    pub execute: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportedUser {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Empty for a user that the source has deleted.
+    #[prost(message, repeated, tag = "2")]
+    pub credentials: ::prost::alloc::vec::Vec<ScramCredential>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScramCredential {
+    /// SCRAM-SHA-256 or SCRAM-SHA-512.
+    #[prost(string, tag = "1")]
+    pub mechanism: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub iterations: u32,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub salt: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub stored_key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub server_key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportUsersResponse {
+    /// In the order of the request.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<UserImportResult>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserImportResult {
+    #[prost(enumeration = "UserImportAction", tag = "1")]
+    pub action: i32,
+    /// Why the user is skipped or refused.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum UserImportAction {
+    Refuse = 0,
+    Create = 1,
+    Overwrite = 2,
+    /// The user differs from the source's, and stays as it is.
+    Skip = 3,
+    /// The user is the same as on the source.
+    None = 4,
+}
+impl UserImportAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Refuse => "USER_IMPORT_ACTION_REFUSE",
+            Self::Create => "USER_IMPORT_ACTION_CREATE",
+            Self::Overwrite => "USER_IMPORT_ACTION_OVERWRITE",
+            Self::Skip => "USER_IMPORT_ACTION_SKIP",
+            Self::None => "USER_IMPORT_ACTION_NONE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "USER_IMPORT_ACTION_REFUSE" => Some(Self::Refuse),
+            "USER_IMPORT_ACTION_CREATE" => Some(Self::Create),
+            "USER_IMPORT_ACTION_OVERWRITE" => Some(Self::Overwrite),
+            "USER_IMPORT_ACTION_SKIP" => Some(Self::Skip),
+            "USER_IMPORT_ACTION_NONE" => Some(Self::None),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 pub mod admin_client {
     #![allow(
@@ -1579,6 +1665,31 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "CountShareRecords"));
             self.inner.unary(req, path, codec).await
         }
+        /// Creates users from the SCRAM credentials that Kafka stores. Older releases answer UNIMPLEMENTED.
+        pub async fn import_users(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ImportUsersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportUsersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/logd.admin.v1.Admin/ImportUsers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("logd.admin.v1.Admin", "ImportUsers"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1848,6 +1959,16 @@ pub mod admin_server {
             request: tonic::Request<super::CountShareRecordsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CountShareRecordsResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Creates users from the SCRAM credentials that Kafka stores. Older releases answer UNIMPLEMENTED.
+        async fn import_users(
+            &self,
+            request: tonic::Request<super::ImportUsersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportUsersResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -3202,6 +3323,49 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CountShareRecordsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/logd.admin.v1.Admin/ImportUsers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImportUsersSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::ImportUsersRequest>
+                    for ImportUsersSvc<T> {
+                        type Response = super::ImportUsersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ImportUsersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::import_users(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImportUsersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

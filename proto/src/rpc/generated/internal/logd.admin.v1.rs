@@ -989,6 +989,31 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "CountShareRecords"));
             self.inner.unary(req, path, codec).await
         }
+        /// Creates users from the SCRAM credentials that Kafka stores. Older releases answer UNIMPLEMENTED.
+        pub async fn import_users(
+            &mut self,
+            request: impl tonic::IntoRequest<crate::rpc::admin::ImportUsersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<crate::rpc::admin::ImportUsersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/logd.admin.v1.Admin/ImportUsers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("logd.admin.v1.Admin", "ImportUsers"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1226,6 +1251,14 @@ pub mod admin_server {
             request: tonic::Request<crate::rpc::admin::CountShareRecordsRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::rpc::admin::CountShareRecordsResponse>,
+            tonic::Status,
+        >;
+        /// Creates users from the SCRAM credentials that Kafka stores. Older releases answer UNIMPLEMENTED.
+        async fn import_users(
+            &self,
+            request: tonic::Request<crate::rpc::admin::ImportUsersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<crate::rpc::admin::ImportUsersResponse>,
             tonic::Status,
         >;
     }
@@ -2657,6 +2690,53 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CountShareRecordsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/logd.admin.v1.Admin/ImportUsers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImportUsersSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<crate::rpc::admin::ImportUsersRequest>
+                    for ImportUsersSvc<T> {
+                        type Response = crate::rpc::admin::ImportUsersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                crate::rpc::admin::ImportUsersRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::import_users(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImportUsersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,0 +1,175 @@
+//! `logctl user import`: copies the SCRAM credentials that Kafka stores, so that its users keep their passwords.
+//!
+//! The keys allow passwords to be guessed offline. No message quotes the input, except for users' names.
+
+mod credentials;
+mod files;
+mod metadata_dump;
+#[cfg(test)]
+mod tests;
+mod zookeeper_nodes;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Shown, Table, count};
+use logd_proto::rpc::internal::admin::{self as api, UserImportAction as Action};
+use serde::Serialize;
+
+use crate::operator::{Operator, Rpc};
+
+const USERS_PER_REQUEST: usize = 500;
+
+#[derive(Debug, Args)]
+pub struct Import {
+    /// The output of `kafka-dump-log.sh --cluster-metadata-decoder` for the newest snapshot and the log after it, or of
+    /// `kafka-configs.sh --zookeeper HOST --describe --entity-type users`; - reads stdin
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Replace all credentials of users that exist already, instead of skipping them
+    #[arg(long)]
+    overwrite: bool,
+    /// Import the users instead of only printing the plan
+    #[arg(long)]
+    execute: bool,
+    #[command(flatten)]
+    rpc: Rpc,
+}
+
+#[derive(Debug, Serialize)]
+struct Plan {
+    executed: bool,
+    users: Vec<PlannedUser>,
+}
+
+#[derive(Debug, Serialize)]
+struct PlannedUser {
+    user: String,
+    mechanisms: Vec<String>,
+    action: &'static str,
+    detail: String,
+}
+
+impl PlannedUser {
+    fn new(user: &api::ImportedUser, result: &api::UserImportResult) -> Self {
+        let (action, detail) = match result.action() {
+            Action::Create => ("create", ""),
+            Action::Overwrite => ("overwrite", ""),
+            Action::None if user.credentials.is_empty() => ("none", "deleted on the source"),
+            Action::None => ("none", "already the same"),
+            Action::Skip => ("skip", result.reason.as_str()),
+            Action::Refuse => ("refuse", result.reason.as_str()),
+        };
+        Self {
+            user: user.name.clone(),
+            mechanisms: user
+                .credentials
+                .iter()
+                .map(|credential| credential.mechanism.clone())
+                .collect(),
+            action,
+            detail: detail.to_owned(),
+        }
+    }
+}
+
+impl Shown for Plan {
+    fn table(&self) -> String {
+        let mut table = Table::new(&["USER", "MECHANISMS", "ACTION", "DETAIL"]);
+        for user in &self.users {
+            table.row([
+                user.user.clone(),
+                user.mechanisms.join(","),
+                user.action.to_owned(),
+                user.detail.clone(),
+            ]);
+        }
+        table.render()
+    }
+}
+
+pub async fn run(context: &Context, import: Import) -> Result<Exit, Failure> {
+    let Import {
+        files,
+        overwrite,
+        execute,
+        rpc,
+    } = import;
+    let (source, out) = (files::read(&files)?, context.out);
+    if let Some(extent) = &source.extent {
+        out.note(extent);
+    }
+    let users = source.into_users();
+    if users
+        .iter()
+        .any(|user| user.name.contains(['?', char::REPLACEMENT_CHARACTER]))
+    {
+        out.warn("some names may have lost characters outside ASCII: run Kafka's tool with LC_ALL=C.UTF-8");
+    }
+    let (mut operator, mut results) = (Operator::new(context, rpc), Vec::new());
+    for chunk in users.chunks(USERS_PER_REQUEST) {
+        let what = format!(
+            "users {} to {} of {}",
+            results.len() + 1,
+            results.len() + chunk.len(),
+            users.len()
+        );
+        let request = api::ImportUsersRequest {
+            users: chunk.to_vec(),
+            overwrite,
+            execute,
+        };
+        let response = operator
+            .ask(&what, |mut client| async move {
+                client.import_users(request).await
+            })
+            .await?;
+        if response.results.len() != chunk.len() {
+            return Err(Failure::new(
+                Exit::Failed,
+                format!("{what}: the broker's response is incomplete"),
+            ));
+        }
+        results.extend(response.results);
+    }
+    let planned = users
+        .iter()
+        .zip(&results)
+        .map(|(user, result)| PlannedUser::new(user, result));
+    out.show(&Plan {
+        executed: execute,
+        users: planned.collect(),
+    })?;
+
+    let with = |action| {
+        results
+            .iter()
+            .filter(|result| result.action() == action)
+            .count() as u64
+    };
+    if with(Action::Skip) > 0 {
+        out.warn(&format!(
+            "skipping {} whose credentials differ from the source's",
+            count(with(Action::Skip), "user")
+        ));
+    }
+    out.note(
+        &match (with(Action::Create) + with(Action::Overwrite), execute) {
+            (0, _) => "there is nothing to import".to_owned(),
+            (changed, true) => format!("imported {}", count(changed, "user")),
+            (changed, false) => format!(
+                "nothing was changed; --execute imports {}",
+                count(changed, "user")
+            ),
+        },
+    );
+    match with(Action::Refuse) {
+        0 => Ok(Exit::Done),
+        refused => Err(Failure::new(
+            Exit::Failed,
+            format!("{} cannot be imported", count(refused, "user")),
+        )),
+    }
+}
