@@ -93,39 +93,40 @@ impl Keytab {
         )
     }
 
-    /// Also tries keys with another version than the ticket's, because a keytab that was made from a password often has a wrong one.
+    /// The ticket's name and version only say which keys to try first. A keytab that was made from a password often has a
+    /// wrong version, and an unknown name may be an alias that shares the key.
     pub(crate) fn decrypt(
         &self,
         service: &Principal,
         ticket: &Encrypted<'_>,
     ) -> Result<Vec<u8>, LoginError> {
         let (version, encryption_type) = (ticket.key_version, ticket.encryption_type);
-        let own = self
-            .entries
-            .iter()
-            .filter(|entry| entry.principal.is_same_service(service));
-        let of_type = own
-            .clone()
-            .filter(|entry| entry.encryption_type == encryption_type);
-        let exact = of_type.clone().filter(|entry| entry.version == version);
-        let mut candidates = exact
-            .clone()
-            .chain(of_type.filter(|entry| entry.version != version))
-            .take(KEYS_TRIED_MAX);
-        let plaintext = candidates.find_map(|entry| {
-            entry
-                .key
-                .as_ref()?
-                .decrypt(Usage::Ticket, ticket.ciphertext)
+        let is_known = self
+            .principals()
+            .any(|known| known.is_same_service(service));
+        let candidates = self.entries.iter().filter(|entry| {
+            entry.encryption_type == encryption_type
+                && (!is_known || entry.principal.is_same_service(service))
         });
-        plaintext.ok_or_else(|| match (own.count(), exact.count(), service.clone()) {
-            (0, _, service) => LoginError::UnknownService(service),
-            (_, 0, service) => LoginError::UnknownKey {
+        let mut exact = candidates.clone().filter(|entry| entry.version == version);
+        let mut tried = Vec::new();
+        for key in exact.clone().chain(candidates).flat_map(|entry| &entry.key) {
+            if tried.len() < KEYS_TRIED_MAX && !tried.contains(&key) {
+                tried.push(key);
+                if let Some(plaintext) = key.decrypt(Usage::Ticket, ticket.ciphertext) {
+                    return Ok(plaintext);
+                }
+            }
+        }
+        let service = service.clone();
+        Err(match (is_known, exact.next()) {
+            (false, _) => LoginError::UnknownService(service),
+            (true, None) => LoginError::UnknownKey {
                 service,
                 version,
                 encryption_type,
             },
-            (_, _, service) => LoginError::WrongKey { service, version },
+            (true, Some(_)) => LoginError::WrongKey { service, version },
         })
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn start(
 ) -> Result<Arc<dyn GssapiAcceptor>, StartError> {
     let keys = ServiceKeys::read(kerberos).map_err(StartError::Kerberos)?;
     keys.log();
-    for warning in keys.host_warnings(config) {
+    for warning in keys.warnings(config) {
         warn!("{warning}");
     }
     let verifier = Arc::new(KerberosVerifier {
@@ -62,7 +62,7 @@ pub(super) fn start(
 pub(super) fn check(config: &Config, kerberos: &KerberosConfig) -> Result<Vec<String>, StartError> {
     Ok(ServiceKeys::read(kerberos)
         .map_err(StartError::Kerberos)?
-        .host_warnings(config))
+        .warnings(config))
 }
 
 #[derive(Debug, PartialEq)]
@@ -119,7 +119,7 @@ impl ServiceKeys {
     }
 
     /// Clients ask their KDC for a ticket for the host that they connect to.
-    fn host_warnings(&self, config: &Config) -> Vec<String> {
+    fn warnings(&self, config: &Config) -> Vec<String> {
         let listeners = config
             .kafka
             .listeners
@@ -131,13 +131,17 @@ impl ServiceKeys {
             (!hosts.any(|known| known.eq_ignore_ascii_case(&host))).then(|| {
                 format!(
                     "listener {:?} advertises {host}, so Kerberos clients ask for a ticket for SERVICE/{host}, but the \
-                     broker has keys only of {}: add that principal, or advertise one of these hosts",
+                     broker has keys only of {}: unless it is an alias of one, add that principal or advertise another host",
                     listener.name,
                     self.keytab.summary()
                 )
             })
         });
-        warnings.collect()
+        let realm = &self.default_realm;
+        let foreign_realm = self.keytab.principals().all(|principal| principal.realm != *realm).then(|| {
+            format!("the Kerberos rule DEFAULT admits only users of {realm:?}, which is not the keytab's realm: check kerberos.default_realm")
+        });
+        warnings.chain(foreign_realm).collect()
     }
 }
 
@@ -223,7 +227,8 @@ impl KerberosVerifier {
                     Err(why) => GssapiStep::Rejected(format!("{client} has no user name: {why}")),
                 }
             }
-            Err(error @ LoginError::ReplayCacheFull(_)) => {
+            // These pass by themselves.
+            Err(error @ (LoginError::ReplayCacheFull(_) | LoginError::NotYetValid(_))) => {
                 GssapiStep::Unavailable(error.to_string())
             }
             Err(error) => GssapiStep::Rejected(error.to_string()),

@@ -22,7 +22,7 @@ fn keytab() -> Keytab {
         ("host", 300, 18, 1),
         ("host", 300, 23, 1),
         ("host", 301, 18, 2),
-        ("other", 300, 18, 1),
+        ("other", 300, 18, 4),
     ]);
     Keytab::parse(&file, &["kafka/host@R".into()]).unwrap()
 }
@@ -76,8 +76,9 @@ fn log_in_with(change: Change) -> Result<String, LoginError> {
 }
 
 #[test]
-fn every_key_version_and_times_within_the_skew_are_accepted() {
-    let changes: [Change; 7] = [
+fn aliases_every_key_version_and_times_within_the_skew_are_accepted() {
+    let changes: [Change; 8] = [
+        |l| l.service = "kafka/alias",
         |l| (l.key_version, l.service_key) = (301, 2),
         |l| l.key_version = 5,
         |l| l.service = "kafka/HOST",
@@ -103,8 +104,11 @@ fn each_fault_is_refused_with_its_cause() {
             "with version 302",
         ),
         (|l| l.ticket_type = 17, "type aes128-cts-hmac-sha1-96"),
-        (|l| l.service = "kafka/other", "is for kafka/other@R"),
-        (|l| l.service = "a\n", r"is for a\n@R"),
+        (
+            |l| (l.service, l.service_key) = ("kafka/other", 4),
+            "is for kafka/other@R",
+        ),
+        (|l| (l.service, l.service_key) = ("a\n", 3), r"is for a\n@R"),
         (|l| l.service = "1/2/3/4/5/6/7/8/9", "token is malformed"),
         (|l| l.ticket_type = 23, "rc4-hmac"),
         (|l| l.session_type = 16, "session key has the weak"),
