@@ -426,7 +426,7 @@ fn where_tls_is_optional_cleartext_mechanisms_are_offered_only_with_it() {
     admission.terms.cleartext_without_tls = false;
     for name in ["PLAIN", "OAUTHBEARER"] {
         let (response, reply) = Talk::new(admission.clone()).handshake(name, 1);
-        assert_eq!((response.error_code, response.mechanisms.len()), (33, 2));
+        assert_eq!((response.error_code, response.mechanisms.len()), (33, 3));
         assert_eq!(reply.closes, Some(AuthError::TlsRequired(name)));
         let mut talk = Talk::new(admission.clone());
         talk.authenticator = Authenticator::new(Arc::new(admission.clone()), true, None);

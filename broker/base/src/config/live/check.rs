@@ -39,6 +39,17 @@ fn check_auth_method(name: &str, value: &str, config: &Config) -> Result<(), Set
     }
 }
 
+fn check_keytab(name: &str, value: &str, config: &Config) -> Result<(), SettingError> {
+    match config.check_keytab() {
+        Err(error) if name == "sasl.enabled.mechanisms" => Err(SettingError::Invalid {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            why: error.to_string(),
+        }),
+        _ => Ok(()),
+    }
+}
+
 fn check_bucket(name: &str, value: &str, config: &Config) -> Result<(), SettingError> {
     match name == topic_config::BACKUP
         && value.eq_ignore_ascii_case("true")
@@ -115,6 +126,7 @@ pub fn check(
         }
         check_dynamic_min(&name, &value)?;
         check_auth_method(&name, &value, &merged.config)?;
+        check_keytab(&name, &value, &merged.config)?;
         check_bucket(&name, &value, &merged.config)?;
         let kept_as = match (check_default(&name, &value), setting_named(&name)) {
             (Some(checked), _) => checked?,
@@ -223,6 +235,12 @@ mod tests {
         let why = set("logd.auth.required", "true").unwrap_err().to_string();
         assert!(why.contains("auth.mechanisms"), "{why}");
         assert!(set("logd.auth.required", "false").is_ok());
+    }
+
+    #[test]
+    fn gssapi_cannot_be_enabled_without_a_keytab() {
+        let why = set("sasl.enabled.mechanisms", "GSSAPI").unwrap_err();
+        assert!(why.to_string().contains("kerberos.keytab_file"), "{why}");
     }
 
     #[test]

@@ -5,7 +5,9 @@ use super::properties::Property;
 use super::sasl::{GSSAPI, jaas_modules, set_shared};
 use super::sources::jvm_option;
 use super::translator::Translator;
+use crate::config::start::origin::Origin;
 use logd_properties::jaas::LoginModule;
+use std::io::ErrorKind;
 use std::path::Path;
 
 const KEYTAB: &str = "kerberos.keytab_file";
@@ -20,7 +22,9 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &[&Listener]) {
         t.properties
             .for_listener(&l.name, "sasl.kerberos.principal.to.local.rules")
     });
-    let rules = rules.collect();
+    let rules = rules
+        .map(|rules| rules.filter(|rules| rules.value != "DEFAULT"))
+        .collect();
     set_shared(t, GSSAPI, "kerberos.rules", rules);
     service_keys(t, listeners);
     library_defaults(t, &first.source);
@@ -33,7 +37,8 @@ fn service_keys(t: &mut Translator<'_>, listeners: &[&Listener]) {
             if !t.native.has(KEYTAB) {
                 let why = format!(
                     "{} uses GSSAPI, Kafka's default mechanism, and has no keytab: add a JAAS configuration with \
-                     Krb5LoginModule, set LOGD_KERBEROS__KEYTAB_FILE, or name other mechanisms in sasl.enabled.mechanisms",
+                     Krb5LoginModule (a file in KAFKA_OPTS needs LOGD_COMPAT__KAFKA_ENVIRONMENT=true), set \
+                     LOGD_KERBEROS__KEYTAB_FILE, or name other mechanisms in sasl.enabled.mechanisms",
                     listener.name
                 );
                 t.refuse(&listener.source, why);
@@ -92,39 +97,57 @@ fn option(modules: &[LoginModule], name: &str) -> Result<String, String> {
 
 /// The JVM takes the default realm, which decides who may log in, and the clock skew from `krb5.conf`.
 fn library_defaults(t: &mut Translator<'_>, listener: &Property) {
-    let named = jvm_option(t, "java.security.krb5.conf");
+    let (named, realm) = (
+        jvm_option(t, "java.security.krb5.conf"),
+        jvm_option(t, "java.security.krb5.realm"),
+    );
+    if named.is_some() || realm.is_some() {
+        // The variable must not be reported as ignored.
+        t.properties.get("opts");
+    }
     let path = named
         .as_ref()
         .map_or("/etc/krb5.conf", |option| &option.value);
-    let source = named.as_ref().unwrap_or(listener);
-    let realm = jvm_option(t, "java.security.krb5.realm");
-    let text = t.host.read(Path::new(path)).unwrap_or_else(|error| {
-        if named.is_some() && realm.is_none() && !t.native.has(DEFAULT_REALM) {
-            t.refuse(
-                source,
-                format!("{path}: {error}; provide the file, or set LOGD_KERBEROS__DEFAULT_REALM"),
-            );
+    let file = t.host.read(Path::new(path));
+    let text = file.as_deref().unwrap_or_default();
+    // The JVM ignores a value that is no number.
+    if let Some(skew) =
+        library_default(path, text, "clockskew").filter(|skew| skew.value.parse::<u32>().is_ok())
+    {
+        t.imply("kerberos.skew_seconds", skew.value, &skew.origin);
+    }
+    if let Some(realm) = realm.or_else(|| library_default(path, text, "default_realm")) {
+        return t.imply(DEFAULT_REALM, realm.value, &realm.origin);
+    }
+    let doubt = match &file {
+        _ if t.native.has(DEFAULT_REALM) => return,
+        Err(error) if named.is_some() || error.kind() != ErrorKind::NotFound => error.to_string(),
+        Ok(text) if text.lines().any(|line| line.trim().starts_with("include")) => {
+            "logd does not read the files that it includes".to_owned()
         }
-        String::new()
-    });
-    if let Some(realm) = realm {
-        t.imply(DEFAULT_REALM, realm.value, &realm.origin);
-    } else if let Some(realm) = library_default(&text, "default_realm") {
-        t.imply(DEFAULT_REALM, realm, &source.origin);
-    }
-    if let Some(skew) = library_default(&text, "clockskew") {
-        t.imply("kerberos.skew_seconds", skew, &source.origin);
-    }
+        _ => return,
+    };
+    let why = format!(
+        "the default Kerberos realm is unknown ({path}: {doubt}): set LOGD_KERBEROS__DEFAULT_REALM"
+    );
+    t.refuse(named.as_ref().unwrap_or(listener), why);
 }
 
-fn library_default<'a>(krb5_conf: &'a str, name: &str) -> Option<&'a str> {
+fn library_default(path: &str, text: &str, name: &str) -> Option<Property> {
     let mut section = "";
-    krb5_conf.lines().map(str::trim).find_map(|line| {
-        if line.starts_with('[') {
-            section = line;
-        }
-        let (key, value) = line.split_once('=')?;
-        (section == "[libdefaults]" && key.trim() == name)
-            .then(|| value.trim().trim_matches(['"', '\'']))
-    })
+    (1..)
+        .zip(text.lines().map(str::trim))
+        .find_map(|(number, line)| {
+            if line.starts_with('[') {
+                section = line;
+            }
+            let (key, value) = line.split_once('=')?;
+            (section.eq_ignore_ascii_case("[libdefaults]") && key.trim() == name).then(|| {
+                Property {
+                    name: name.to_owned(),
+                    value: value.trim().trim_matches(['"', '\'']).to_owned(),
+                    origin: Origin::File(path.into(), number),
+                }
+            })
+        })
 }

@@ -12,7 +12,12 @@ fn start(lines: &str) -> Result<Config, String> {
     let protocols = protocols("SASL_PLAINTEXT", "SASL_PLAINTEXT");
     in_image(
         &[&protocols, ALONE, OPTIONS, lines],
-        &[("/jaas", &jaas), ("/etc/krb5.conf", krb5)],
+        &[
+            ("/jaas", &jaas),
+            ("/etc/krb5.conf", krb5),
+            ("/includes", "includedir /d"),
+            ("/unusual", "[LibDefaults]\ndefault_realm=D\nclockskew=5m"),
+        ],
     )
 }
 
@@ -74,4 +79,14 @@ fn kerberos_settings_that_cannot_be_applied_stop_the_start() {
         start("KAFKA_SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES="),
         "is invalid",
     );
+}
+
+#[test]
+fn the_default_realm_is_the_jvms_or_must_be_set() {
+    let with = |rest| start(&format!("{OPTIONS} -Djava.security.krb5.conf={rest}"));
+    let raw = with("/unusual").unwrap().written.kerberos;
+    assert_eq!((raw.default_realm.as_str(), raw.skew_seconds), ("D", 300));
+    refused(with("/includes"), "DEFAULT_REALM");
+    with("/includes\nLOGD_KERBEROS__DEFAULT_REALM=E").unwrap();
+    start("KAFKA_LISTENER_NAME_IN_SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES=DEFAULT").unwrap();
 }
