@@ -42,7 +42,12 @@ pub(super) async fn import(
             "a request can name {USERS_PER_REQUEST_MAX} users, each once"
         )));
     }
-    cluster.metadata.catch_up().await;
+    // A stale view could hide a user, whose password would then be replaced unasked.
+    cluster
+        .metadata
+        .read_barrier()
+        .await
+        .map_err(Status::unavailable)?;
     let (existing, mut changes, mut results) =
         (cluster.view().users.clone(), Vec::new(), Vec::new());
     for user in users {

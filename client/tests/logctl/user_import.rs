@@ -78,6 +78,10 @@ fn an_import_is_planned_first_and_replaces_users_only_on_request() {
         logs_in("old", "imported", "SCRAM-SHA-256") && !logs_in("old", "local", "SCRAM-SHA-512")
     );
 
+    broker
+        .run_with(&["user", "import", "-"], &listed("new", "p", 4_096))
+        .says("lacks 1 user of this cluster, including [\"old\"]");
+
     let invalid = listed("few", "p", 1)
         + &listed("good", "p", 4_096)
         + &listed("short", "p", 4_096).replace("SHA-256", "SHA-512");
@@ -93,4 +97,52 @@ fn an_import_is_planned_first_and_replaces_users_only_on_request() {
             .map(Vec::len),
         Some(3)
     );
+}
+
+#[test]
+fn an_import_needs_alter_and_only_a_super_user_imports_one() {
+    let home = tempfile::tempdir().expect("a folder");
+    let run = |line: &str| crate::ca::run(home.path(), &Vec::from_iter(line.split(' ')));
+    run("ca init pki").code(0);
+    for owner in ["--broker 127.0.0.1", "--user admin", "--user operator"] {
+        run(&format!("ca issue pki {owner}")).code(0);
+    }
+    let file = |name| format!("{}/pki/127.0.0.1/{name}", home.path().display());
+    let broker = Broker::with(&[
+        ("tls.cert_file", &file("tls.crt")),
+        ("tls.key_file", &file("tls.key")),
+        ("tls.ca_file", &file("ca.crt")),
+        ("auth.super_users", "User:CN=admin;User:root"),
+    ]);
+    let run_as = |user, line: &str| {
+        run(&format!(
+            "{line} --brokers {} --tls pki/{user}",
+            broker.addr
+        ))
+    };
+    let allow = |operation| {
+        run_as(
+            "admin",
+            &format!("acl allow User:CN=operator --operation {operation} --on-cluster"),
+        )
+    };
+    let import = |user| run_as(user, "user import users --execute");
+    fs::write(
+        home.path().join("users"),
+        listed("app", "p", 4_096) + &listed("root", "p", 4_096),
+    )
+    .expect("a file");
+
+    allow("describe").code(0);
+    import("operator").code(1).says("Alter on the cluster");
+    allow("alter").code(0);
+    let partial = import("operator");
+    assert!(
+        partial
+            .code(1)
+            .says("imported 1 user")
+            .out
+            .contains("only super users")
+    );
+    import("admin").code(0).says("imported 1 user");
 }

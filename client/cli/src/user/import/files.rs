@@ -62,8 +62,9 @@ impl Input {
                     "this is not UTF-8 text: pass the output of Kafka's tool, not one of its data files",
                 ));
             } else if !bytes.ends_with(b"\n") {
+                // A cut line may look complete, and the lines after it could have deleted users.
                 return Err(at_line(
-                    "it has no line break: the file is truncated, or the line is too long",
+                    "it is truncated or too long; if the file is complete, end it with a line break",
                 ));
             } else if self.dump.read_line(line).map_err(at_line)? {
                 is_dump = true;

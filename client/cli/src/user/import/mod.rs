@@ -90,6 +90,31 @@ impl Shown for Plan {
     }
 }
 
+/// The input may have no trace of a user that Kafka has deleted since an earlier import. `source` is sorted by name.
+async fn local_users_warning(
+    context: &Context,
+    operator: &mut Operator,
+    source: &[api::ImportedUser],
+) -> Option<String> {
+    const ADVICE: &str = "delete those that Kafka has deleted";
+    const NAMED_MAX: usize = 20;
+    let listed = async { operator.kafka(context).await.ok()?.users().await.ok() };
+    let Some(mut local) = listed.await else {
+        return Some(format!(
+            "the users that exist only here could not be listed: see `logctl user list`, and {ADVICE}"
+        ));
+    };
+    local.retain(|user| {
+        source
+            .binary_search_by(|known| known.name.cmp(&user.name))
+            .is_err()
+    });
+    let names = Vec::from_iter(local.iter().take(NAMED_MAX).map(|user| &user.name));
+    let users = count(local.len() as u64, "user");
+    (!local.is_empty())
+        .then(|| format!("the input lacks {users} of this cluster, including {names:?}: {ADVICE}"))
+}
+
 pub async fn run(context: &Context, import: Import) -> Result<Exit, Failure> {
     let Import {
         files,
@@ -143,6 +168,9 @@ pub async fn run(context: &Context, import: Import) -> Result<Exit, Failure> {
         users: planned.collect(),
     })?;
 
+    if let Some(warning) = local_users_warning(context, &mut operator, &users).await {
+        out.warn(&warning);
+    }
     let with = |action| {
         results
             .iter()
