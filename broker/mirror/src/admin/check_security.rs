@@ -154,6 +154,8 @@ fn compare_users(source: &[SourceUser], local: &Users) -> Vec<String> {
     let only_here = only_here
         .map(|(name, _)| format!("{:?}", shortened(name)))
         .collect();
+    missing.sort();
+    different.sort();
     let same = source.len() - missing.len() - different.len();
     let groups = [
         (

@@ -148,7 +148,10 @@ impl SourceConnection {
     }
 
     pub async fn scram_users(&self) -> Result<DescribeUserScramCredentialsResponse> {
-        let request = message!(DescribeUserScramCredentialsRequest { users: None });
+        // Null also means all users, but Kafka 3.9 then sends no response to a user without permission.
+        let request = message!(DescribeUserScramCredentialsRequest {
+            users: Some(Vec::new())
+        });
         Ok(self.connection.call(&request, 0).await?)
     }
 
