@@ -4,15 +4,17 @@ import base64
 import contextlib
 import re
 import secrets
+import subprocess
 import time
 import tomllib
 
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import (AclBinding, AclBindingFilter, AclOperation, AclPermissionType, ResourcePatternType, ResourceType, ScramCredentialInfo,
-                                   ScramMechanism, UserScramCredentialUpsertion)
+                                   ScramMechanism, UserScramCredentialDeletion, UserScramCredentialUpsertion)
 
 from harness import driver
 from harness.closed import Authority
+from harness.java import JAVA
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from migration import logs
@@ -65,7 +67,8 @@ class Scenario:
             cleanup.callback(server.kill)
             server.start()
         self.source = ClusterClient(self.kafka)
-        self.target = Target(options, cleanup, self.address, settings=FAST_LOGD | {"LOGD_AUTH__ACLS": "on", "LOGD_AUTH__SUPER_USERS": "User:ANONYMOUS"})
+        auth = {"LOGD_AUTH__ACLS": "on", "LOGD_AUTH__SUPER_USERS": "User:ANONYMOUS", "LOGD_AUTH__MECHANISMS": "SCRAM-SHA-512", "LOGD_AUTH__REQUIRED": "false"}
+        self.target = Target(options, cleanup, self.address, settings=FAST_LOGD | auth)
 
     def set_password(self, user, name):
         credential = UserScramCredentialUpsertion(user, ScramCredentialInfo(ScramMechanism.SCRAM_SHA_512, 4096), self.passwords[name].encode())
@@ -109,6 +112,7 @@ class Scenario:
         self.write_client_file("first")
         output = self.target.mirror_fails("check")
         assert LEGACY in output and "--from" in output, output
+        assert re.search("SCRAM users .* not examined: allow .* Describe", output), output
         self.target.mirror("check", "--from", "1h ago")
 
     def the_old_format_stops_only_its_topic(self):
@@ -155,6 +159,24 @@ class Scenario:
         wait_equal("the set of ACLs", lambda: acls_of(self.target), set(ACLS))
         wait_equal("the list of quotas", lambda: tomllib.loads(self.target.logctl("export")).get("quotas"), tomllib.loads(exported)["quotas"])
 
+    def users_are_imported_from_zookeeper(self):
+        def kafka_tool(*arguments):
+            return subprocess.check_output([*JAVA, "-cp", f"{driver.install('zookeeper', 'kafka')}/*", *arguments], text=True, timeout=DEADLINE)
+
+        def imported(text, *flags):
+            (file := self.scratch / "users.txt").write_text(text)
+            return {user["user"]: user["action"] for user in self.target.query("user", "import", file, *flags)["users"]}
+
+        name, node, zookeeper = "web shop/1+", "/config/users/web%20shop%2F1%2B", self.kafka.settings["zookeeper.connect"]
+        for user in (name, "deleted"):
+            self.set_password(user, "first")
+        complete(self.source.admin.alter_user_scram_credentials([UserScramCredentialDeletion("deleted", ScramMechanism.SCRAM_SHA_512)]))
+        described = kafka_tool("kafka.admin.ConfigCommand", "--zookeeper", zookeeper, "--describe", "--entity-type", "users")
+        assert imported(described, "--execute") == dict.fromkeys(("admin", "mirror", name), "create")
+        assert imported(f"{node}\n" + kafka_tool("org.apache.zookeeper.ZooKeeperMain", "-server", zookeeper, "get", node)) == {name: "none"}
+        (password := self.scratch / "password").write_text(self.passwords["first"])
+        self.target.logctl("topic", "list", "--user", name, "--password-file", password)
+
     def promotion_needs_no_more_rights(self):
         self.target.promote()
         self.target.write(ORDERS, range(10))
@@ -180,5 +202,6 @@ if __name__ == "__main__":
         s = Scenario(driver.parse(parser(__doc__)), stack)
         run_steps(report, [s.kafka_is_upgraded_from_message_format_1, s.a_wrong_password_creates_no_link, s.check_finds_the_old_format,
                            s.the_old_format_stops_only_its_topic, s.a_later_start_skips_the_old_format, s.a_changed_password_is_reported_and_read_again,
-                           s.export_and_apply_carry_acls_and_quotas, s.promotion_needs_no_more_rights, s.no_password_is_stored_or_shown])
+                           s.export_and_apply_carry_acls_and_quotas, s.users_are_imported_from_zookeeper, s.promotion_needs_no_more_rights,
+                           s.no_password_is_stored_or_shown])
     report.finish(s.target.logd)

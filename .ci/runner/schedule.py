@@ -76,7 +76,7 @@ MERGE = (
 ONLY_IN_ALL = (
     *map(Stage, ["certificates", "real-data", "kafka-tools", "haproxy", "podman", "manual", "mirror", "suites", "curator", "soak"]),
     *map(Stage, ["zookeeper-programs", "zookeeper-differential", "flink", "s3-power-cuts", "partition-heals", "balance", "power-cuts"]),
-    *map(Stage, ["differential", "applications", "testcontainers", "schemas", "kafka-tests", "wide-consumers"]),
+    *map(Stage, ["differential", "applications", "testcontainers", "schemas", "kafka-tests", "wide-consumers", "kerberos"]),
     Stage("compare", after=("tools", "build", "test-build")),
     Stage("drill", load=Load.EXCLUSIVE),
     compiles("doc", None),
