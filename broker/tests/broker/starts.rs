@@ -224,7 +224,11 @@ async fn a_damaged_partition_of_a_broker_that_is_alone_is_named() {
     const BATCH_BYTES: usize = 600_000;
     let mut alone = Broker::join(free_addresses(), &[]);
     alone
-        .create_with("t", &[&[1]], &[("segment.bytes", "1048576")])
+        .create_with(
+            "t",
+            &[&[1]],
+            &[("segment.bytes", "1048576"), ("retention.ms", "-1")],
+        )
         .await;
     let mut socket = alone.connect().await;
     for _ in 0..4 {
