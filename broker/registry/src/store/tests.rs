@@ -255,6 +255,17 @@ fn empty_logs_of_clusters_with_copied_records_begin_far_apart() {
 }
 
 #[test]
+fn a_record_has_at_most_one_mebibyte() {
+    for (bytes, expected) in [(1_000_000, None), (1 << 20, Some(42209))] {
+        let mut registry = Registry::default();
+        let mut checked = registry.checked("a", &"x".repeat(bytes));
+        checked.fingerprint.clear();
+        let result = registry.call(Some("a"), Operation::Register(checked));
+        assert_eq!(result.err().map(|error| error.code), expected);
+    }
+}
+
+#[test]
 fn an_id_has_the_same_text_in_all_subjects() {
     let mut registry = Registry::default();
     let [first, second] = [
