@@ -213,3 +213,13 @@ impl RawConnection {
             .await
     }
 }
+
+/// The number of ACLs that `logctl export` carries, and descriptions of the others.
+///
+/// # Errors
+/// If the cluster has no authorizer, or refuses the request.
+pub async fn count_acls(client: &Client) -> Result<(usize, Vec<String>), AdminError> {
+    let mut omitted = Vec::new();
+    let acls = client.admin().describe_acls(&mut omitted).await?;
+    Ok((acls.len(), omitted))
+}
