@@ -11,9 +11,11 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::Duration;
 
+type RequestSeries = (Counter, Histogram);
+
 /// The series of requests, by operation and HTTP status.
 #[derive(Default)]
-pub struct SchemaRegistryMetrics(Mutex<HashMap<(&'static str, u16), (Counter, Histogram)>>);
+pub struct SchemaRegistryMetrics(Mutex<HashMap<(&'static str, u16), RequestSeries>>);
 
 impl SchemaRegistryMetrics {
     pub fn request_answered(&self, operation: &'static str, status: u16, took: Duration) {
