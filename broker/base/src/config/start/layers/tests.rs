@@ -80,7 +80,9 @@ fn a_variable_without_its_section_is_an_error_that_names_the_right_one() {
     assert!(said("LOGD_NODE_DATA_DIR").ends_with("did you mean `LOGD_NODE__DATA_DIR`?"));
     let several = said("LOGD_ADVERTISE");
     assert!(
-        several.ends_with("`LOGD_KAFKA__ADVERTISE` or `LOGD_RPC__ADVERTISE`?"),
+        several.ends_with(
+            "`LOGD_KAFKA__ADVERTISE` or `LOGD_RPC__ADVERTISE` or `LOGD_SCHEMA_REGISTRY__ADVERTISE`?"
+        ),
         "{several}"
     );
 }
