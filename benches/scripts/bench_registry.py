@@ -17,7 +17,7 @@ from harness.ports import free_port
 
 SCHEMAS = 10_000
 WINDOW = 50  # a registration's time is the median of so many on either side
-ROUNDS, REQUESTS = 7, 20_000
+ROUNDS, REQUESTS = 5, 10_000
 
 
 def send(connection: http.client.HTTPConnection, method: str, path: str, body: bytes | None = None) -> bytes:
