@@ -9,8 +9,8 @@ use std::path::Path;
 use logd_client::coordination::{Cache, Election, Lock, Session, SessionBuilder, TreeWatch, Watch};
 use logd_client::{
     AckConsumer, AckConsumerBuilder, Admin, Batch, ClientBuilder, Consumer, Delivery,
-    GroupConsumer, GroupConsumerBuilder, PartitionStreams, Processor, Producer, ShareConsumer, Tls,
-    Transaction, TransactionalProducer, TransactionalProducerBuilder,
+    GroupConsumer, GroupConsumerBuilder, Login, PartitionStreams, Processor, Producer,
+    ShareConsumer, Tls, Transaction, TransactionalProducer, TransactionalProducerBuilder,
 };
 
 fn sent(_: impl Future + Send) {}
@@ -30,6 +30,7 @@ fn every_future_can_be_sent_to_another_thread() {
     let held = sent! {
         ClientBuilder { connect() }
         Tls { connect(addr, protocol, timeout) }
+        Login { http_credentials(timeout) }
         Admin {
             describe_cluster()
             list_topics()
