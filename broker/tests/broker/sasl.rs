@@ -1,8 +1,10 @@
 //! First users, PLAIN and OAUTHBEARER, with broker processes and logd's client.
 
 use crate::common::pki::Pki;
+use crate::common::requests::{SET, alter_or_try};
 use crate::common::{Broker, LOG, PATIENCE, free_addresses, until, until_seen};
 use crate::secure_cluster::seeds;
+use crate::secure_files::is_served;
 use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -136,6 +138,42 @@ async fn at_level_9_plain_is_not_stored_and_a_cluster_in_use_takes_no_first_user
     until_seen("PLAIN is enabled", enable, |done| *done).await;
     let refused = failure(client(&member, Login::plain("admin", PASSWORD))).await;
     assert!(matches!(refused, LoginError::Refused { .. }), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_cannot_apply_the_clusters_security_serves_no_anonymous_client() {
+    let pki = Pki::new();
+    let files = pki.closed(&pki.broker("kafka-1"));
+    let files = files
+        .iter()
+        .filter(|(name, _)| name.starts_with("LOGD_TLS__"));
+    let tls: Vec<_> = files.map(|(name, file)| (*name, file.as_str())).collect();
+    let jwks = provider(watch::channel(Some(1)).1).await;
+    let oauth = [
+        ("LOGD_OAUTH__JWKS", jwks.as_str()),
+        ("LOGD_OAUTH__ISSUER", "idp"),
+        ("LOGD_OAUTH__AUDIENCE", "kafka"),
+    ];
+    let always = [
+        ("LOGD_AUTH__CLEARTEXT_WITHOUT_TLS", "true"),
+        ("LOGD_AUTH__SUPER_USERS", "User:ANONYMOUS"),
+        ("LOGD_RPC__TLS", "off"),
+        ("LOGD_TLS__MODE", "off"),
+    ];
+    for (needed, name, value) in [
+        (&oauth[..], "sasl.enabled.mechanisms", "OAUTHBEARER"),
+        (&tls, "logd.tls.mode", "on"),
+    ] {
+        let mut broker = Broker::start_with(&[needed, &always].concat());
+        let (change, mut socket) = ([(name, SET, Some(value))], broker.connect().await);
+        let altered = alter_or_try(&mut socket, (4, ""), &change, false).await;
+        assert_eq!(altered, (0, String::new()));
+
+        broker.kill();
+        needed.iter().for_each(|(name, _)| broker.set(name, ""));
+        broker.restart();
+        assert!(!is_served(&mut broker.connect().await).await, "{name}");
+    }
 }
 
 fn signing_key(id: u8) -> Ed25519KeyPair {

@@ -1,6 +1,8 @@
 //! Validates a dynamic change before it is proposed. Pure.
 
-use super::merge::{SettingError, check_kafka_only, merge, names, setting_named, unknown};
+use super::merge::{
+    MergedConfig, SettingError, check_kafka_only, merge, name_of, names, setting_named, unknown,
+};
 use super::overrides::ConfigOverrides;
 use super::snapshot::ConfigSnapshot;
 use super::throttled;
@@ -46,6 +48,20 @@ fn check_keytab(name: &str, value: &str, config: &Config) -> Result<(), SettingE
             value: value.to_owned(),
             why: error.to_string(),
         }),
+        _ => Ok(()),
+    }
+}
+
+/// Turning TLS off must not make the enabled mechanisms unusable, because nobody could log in to take it back.
+fn check_mechanisms_remain(
+    snapshot: &ConfigSnapshot,
+    named: &BTreeSet<String>,
+    merged: &MergedConfig,
+) -> Result<(), SettingError> {
+    let name = name_of("auth.mechanisms");
+    let was_applied = snapshot.one.contains_key(name) || snapshot.all.contains_key(name);
+    match merged.rejected.get(name) {
+        Some(why) if was_applied && named.contains(name_of("tls.mode")) => Err(why.clone()),
         _ => Ok(()),
     }
 }
@@ -115,6 +131,7 @@ pub fn check(
     let mut values = after.of(None);
     values.extend(after.of(Some(node)));
     let mut merged = merge(&snapshot.config, &values);
+    check_mechanisms_remain(snapshot, named, &merged)?;
     let texts = texts(&merged.raw);
     let mut kept = BTreeMap::new();
     for (name, value) in after.of(broker) {
@@ -165,7 +182,7 @@ pub fn list_here(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::live::{ConfigPublisher, name_of};
+    use crate::config::live::ConfigPublisher;
     use crate::config::start::RawConfig;
 
     fn set(name: &str, value: &str) -> Result<String, SettingError> {

@@ -4,7 +4,7 @@ use super::throttled::{self, THROTTLES};
 use crate::config::did_you_mean;
 use crate::config::raw::SETTINGS;
 use crate::config::setting::{Applies, Setting};
-use crate::config::start::{Config, RawConfig, overlay};
+use crate::config::start::{Config, FAIL_CLOSED_KEYS, RawConfig, overlay};
 use crate::config::topic::{self as topic_config, check_default, names_of_broker};
 use crate::config::unused::unused_of;
 use std::collections::BTreeMap;
@@ -128,6 +128,28 @@ pub(super) struct MergedConfig {
     pub raw: RawConfig,
     pub config: Config,
     pub rejected: BTreeMap<String, SettingError>,
+}
+
+impl MergedConfig {
+    /// Makes the listeners refuse the clients that a rejected override among `values` would refuse.
+    pub fn fail_closed(&mut self, values: &BTreeMap<String, String>) {
+        let mut wanted = None;
+        for key in FAIL_CLOSED_KEYS {
+            let name = name_of(key);
+            if let Some(value) = values.get(name)
+                && self.rejected.contains_key(name)
+                && let Ok(raw) = overlay(
+                    wanted.as_ref().unwrap_or(&self.raw),
+                    [(key, value.as_str())],
+                )
+            {
+                wanted = Some(raw);
+            }
+        }
+        if let Some(wanted) = wanted {
+            self.config.fail_closed(&wanted);
+        }
+    }
 }
 
 /// Applies all overrides if they are valid together, or else as many as possible.

@@ -2,7 +2,7 @@
 //!
 //! Promise: what was set for this broker beats what was set for all, which beats the flags, the
 //! environment and the file it was started with; a value that is not possible here is left out and
-//! logged, and all others apply.
+//! logged, and all others apply. A security setting that is left out still refuses clients (`start/fail_closed`).
 //! Invariant: one [`ConfigPublisher`] makes each [`ConfigSnapshot`]; code that needs a setting reads [`DynamicConfig::snapshot`] each
 //! time, or watches for changes.
 //! Not here: who may set what, and how that reaches all brokers (`cluster`).

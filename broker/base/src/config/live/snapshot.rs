@@ -38,11 +38,13 @@ impl ConfigSnapshot {
         );
         let effective = all.iter().chain(&one);
         let effective = effective.map(|(k, v)| (k.clone(), v.clone())).collect();
+        let mut merged = merge(config, &effective);
+        merged.fail_closed(&effective);
         let MergedConfig {
             mut raw,
             config: mut changed,
             rejected,
-        } = merge(config, &effective);
+        } = merged;
         raw.limits.max_connections = changed.limits.max_connections;
         changed.rpc.learner_bytes_per_second =
             throttled::limit(changed.rpc.learner_bytes_per_second, &overrides, node);
@@ -108,7 +110,7 @@ impl ConfigPublisher {
         for why in rejected {
             warn!(
                 why,
-                "a setting of the cluster is not possible on this broker and is left out here"
+                "a setting of the cluster is not possible on this broker and is left out here; the clients that it refuses are still refused"
             );
         }
         before_publish(&snapshot);

@@ -4,6 +4,7 @@
 //! to do, and every value knows where it came from. Nothing else in the broker reads the environment.
 
 mod compat;
+mod fail_closed;
 mod kafka_names;
 mod layers;
 mod lines;
@@ -37,6 +38,7 @@ pub use super::sections::{
     topics::TopicsConfig, zookeeper::ZooKeeperConfig,
 };
 pub use compat::is_kafka_variable;
+pub(crate) use fail_closed::FAIL_CLOSED_KEYS;
 pub use kafka_names::SECTION as KAFKA_NAMES;
 pub use layers::{LoadedConfig, OverlayError, Overrides, load, load_with_errors, overlay, texts};
 pub use logd_crypto::{Password, Secret};

@@ -187,7 +187,7 @@ pub(super) fn plaintext_warning(name: &str, terms: &ListenerSecurity) -> Option<
 }
 
 /// Whether a listener is configured to require authentication.
-fn requires_authentication(raw: &RawConfig, own: Option<&RawListener>) -> bool {
+pub(super) fn requires_authentication(raw: &RawConfig, own: Option<&RawListener>) -> bool {
     own.and_then(|l| l.required).unwrap_or(raw.auth.required)
 }
 
