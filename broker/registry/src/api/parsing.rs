@@ -11,7 +11,6 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 type Parse = fn(&Schema) -> Result<ParsedSchema, logd_schemas::Error>;
-type Job = Box<dyn FnOnce(ParsedSchema) -> Vec<String> + Send>;
 
 /// A valid schema with all that it refers to.
 pub struct ValidSchema {
@@ -56,24 +55,14 @@ impl SchemaParser {
         parse: Parse,
     ) -> Result<ValidSchema> {
         let resolved = self.resolve(definition).await?;
-        let job = |parsed: ParsedSchema| {
-            vec![
-                parsed.text().to_owned(),
-                parsed.normalized().to_owned(),
-                parsed.identity(),
-            ]
-        };
-        let [text, normalized, identity] = self
-            .run(resolved.clone(), parse, Box::new(job))
-            .await?
-            .try_into()
-            .unwrap_or_default();
-        Ok(ValidSchema {
+        let schema = resolved.clone();
+        let job = |parsed: ParsedSchema| ValidSchema {
             resolved,
-            text,
-            normalized,
-            identity,
-        })
+            text: parsed.text().to_owned(),
+            normalized: parsed.normalized().to_owned(),
+            identity: parsed.identity(),
+        };
+        self.run(schema, parse, job).await
     }
 
     /// A Protobuf schema as a descriptor in base64; `None` for the other formats.
@@ -81,15 +70,9 @@ impl SchemaParser {
         if definition.format() != Ok(logd_schemas::Format::Protobuf) {
             return Ok(None);
         }
-        let job = |parsed: ParsedSchema| Vec::from_iter(parsed.serialized());
-        Ok(self
-            .run(
-                self.resolve(definition).await?,
-                ParsedSchema::parse,
-                Box::new(job),
-            )
-            .await?
-            .pop())
+        let resolved = self.resolve(definition).await?;
+        self.run(resolved, ParsedSchema::parse, |parsed| parsed.serialized())
+            .await
     }
 
     /// Why `new` may not follow `earlier` at this level.
@@ -131,7 +114,7 @@ impl SchemaParser {
             }
             found
         };
-        self.run(new.resolved.clone(), ParsedSchema::parse, Box::new(job))
+        self.run(new.resolved.clone(), ParsedSchema::parse, job)
             .await
     }
 
@@ -152,7 +135,12 @@ impl SchemaParser {
         Ok(Arc::new(resolver.finish()))
     }
 
-    async fn run(&self, schema: Arc<Schema>, parse: Parse, job: Job) -> Result<Vec<String>> {
+    async fn run<T: Send + 'static>(
+        &self,
+        schema: Arc<Schema>,
+        parse: Parse,
+        job: impl FnOnce(ParsedSchema) -> T + Send + 'static,
+    ) -> Result<T> {
         let thread = self.threads.clone().acquire_owned().await;
         let finished = tokio::task::spawn_blocking(move || {
             // Held by the thread, which goes on if the request times out.
