@@ -159,6 +159,15 @@ impl SchemaDefinition {
         }
     }
 
+    pub fn has_rule_of_type(&self, rule_type: &str) -> bool {
+        let has_rule = |kind| {
+            items(&self.rule_set[kind])
+                .iter()
+                .any(|rule| rule["type"] == rule_type)
+        };
+        RULE_KINDS.into_iter().any(has_rule)
+    }
+
     pub fn is_inlinable(&self) -> bool {
         self.schema_type == AVRO && !self.references.is_empty()
     }

@@ -114,6 +114,7 @@ async fn list(
         query.count("offset")?.unwrap_or(0),
         query.flag("deletedOnly"),
     );
+    let rule_type = query.text("ruleType");
     let end = offset.saturating_add(query.count("limit")?.unwrap_or(usize::MAX));
     let mut versions = context.api.client.scan(
         subject,
@@ -128,6 +129,12 @@ async fn list(
         && let Some(version) = versions.next().await?
     {
         if (deleted_only && !version.is_deleted) || !is_visible(context, &version, item) {
+            continue;
+        }
+        if item == ListedItem::Schema
+            && !rule_type.is_empty()
+            && !version.definition()?.has_rule_of_type(&rule_type)
+        {
             continue;
         }
         let is_new = match item {

@@ -21,7 +21,9 @@ use tokio::time::timeout;
 
 pub async fn handle(context: RequestContext, route: Route, body: Bytes) -> Result<Bytes> {
     match &route {
-        Route::Schema(index) => reads::schema(&context, index).await,
+        Route::Schema(index) if !context.query.flag("fetchMaxId") => {
+            reads::schema(&context, index).await
+        }
         _ => Box::pin(handle_in_turn(context, route, body)).await,
     }
 }
@@ -76,7 +78,8 @@ async fn handle_in_turn(context: RequestContext, route: Route, body: Bytes) -> R
 async fn dispatch(context: &RequestContext, route: &Route, body: &[u8]) -> Result<Bytes> {
     match route {
         Route::Constant(json) => Ok(Bytes::from_static(json.as_bytes())),
-        Route::Schema(index) => reads::schema(context, index).await,
+        // `handle` serves the others without a turn.
+        Route::Schema(index) => reads::schema_with_max_id(context, index).await,
         Route::SchemaText(index) => reads::text_of(&reads::schema(context, index).await?),
         Route::Version(subject, version) => reads::version(context, subject, *version).await,
         Route::VersionText(subject, version) => {

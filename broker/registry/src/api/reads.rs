@@ -6,7 +6,7 @@ use super::route::{OutputFormat, without_context};
 use crate::definition::{LATEST, SchemaDefinition};
 use crate::error::{ApiError, ErrorCode, Result};
 use crate::limits::REQUEST_TIMEOUT;
-use crate::messages::{IndexKey, Scan, SchemaVersion};
+use crate::messages::{IndexKey, Operation, Scan, SchemaVersion};
 use bytes::Bytes;
 use logd_base::access::Operation::Read;
 use serde_json::Value;
@@ -126,6 +126,14 @@ pub async fn schema(context: &RequestContext, index: &IndexKey) -> Result<Bytes>
             context.principal.as_str()
         ))),
     }
+}
+
+/// For `fetchMaxId`. The highest ID changes, so it comes from the coordinator instead of the cache.
+pub async fn schema_with_max_id(context: &RequestContext, index: &IndexKey) -> Result<Bytes> {
+    let mut json = parse_body(&schema(context, index).await?)?;
+    let status = context.api.client.call(None, Operation::Status(())).await?;
+    json["maxId"] = parse_body(status.report.as_bytes())?["highest_id"].take();
+    Ok(json_body(&json))
 }
 
 fn readable_subject<'a>(context: &RequestContext, schema: &'a CachedSchema) -> Option<&'a String> {

@@ -214,8 +214,20 @@ async fn references_and_rules_stay_with_their_schemas() {
         (&json!(3), &rules)
     );
     registry
-        .expect(&[("GET /subjects/b/metadata?key=major&value=3", "40403")])
+        .expect(&[
+            ("GET /subjects/b/metadata?key=major&value=3", "40403"),
+            ("GET /schemas?ruleType=CEL", "[]"),
+        ])
         .await;
+    let encrypted = registry
+        .call("GET /schemas?deleted=true&ruleType=ENCRYPT&offset=2")
+        .await;
+    assert_eq!(encrypted, json!([latest]));
+    assert_eq!(
+        registry.call("GET /schemas/ids/2?fetchMaxId=true").await["maxId"],
+        latest["id"]
+    );
+    assert!(registry.call("GET /schemas/ids/2").await["maxId"].is_null());
 }
 
 #[tokio::test]
