@@ -2,7 +2,7 @@
 
 use crate::crypto::{EncryptionType, Key, Usage, type_name};
 use crate::error::LoginError;
-use crate::messages::Encrypted;
+use crate::messages::EncryptedData;
 use crate::principal::Principal;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -98,7 +98,7 @@ impl Keytab {
     pub(crate) fn decrypt(
         &self,
         service: &Principal,
-        ticket: &Encrypted<'_>,
+        ticket: &EncryptedData<'_>,
     ) -> Result<Vec<u8>, LoginError> {
         let (version, encryption_type) = (ticket.key_version, ticket.encryption_type);
         let is_known = self

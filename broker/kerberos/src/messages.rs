@@ -46,14 +46,14 @@ fn principal(fields: &Fields<'_>, realm: usize) -> Option<Principal> {
     Principal::new(fields.bytes(realm, Tag::GeneralString)?, components)
 }
 
-pub(crate) struct Encrypted<'a> {
+pub(crate) struct EncryptedData<'a> {
     pub encryption_type: i64,
     /// 0 if it is not given.
     pub key_version: u32,
     pub ciphertext: &'a [u8],
 }
 
-impl<'a> Encrypted<'a> {
+impl<'a> EncryptedData<'a> {
     fn parse(fields: &Fields<'a>) -> Option<Self> {
         Some(Self {
             encryption_type: fields.integer(0)?,
@@ -66,8 +66,8 @@ impl<'a> Encrypted<'a> {
 /// The client's first token. Only the ciphertexts are protected against changes.
 pub(crate) struct ApRequest<'a> {
     pub service: Principal,
-    pub ticket: Encrypted<'a>,
-    pub authenticator: Encrypted<'a>,
+    pub ticket: EncryptedData<'a>,
+    pub authenticator: EncryptedData<'a>,
 }
 
 impl<'a> ApRequest<'a> {
@@ -84,8 +84,8 @@ impl<'a> ApRequest<'a> {
         }
         Some(Self {
             service: principal(&ticket, 1)?,
-            ticket: Encrypted::parse(&ticket.nested(3)?)?,
-            authenticator: Encrypted::parse(&request.nested(4)?)?,
+            ticket: EncryptedData::parse(&ticket.nested(3)?)?,
+            authenticator: EncryptedData::parse(&request.nested(4)?)?,
         })
     }
 }

@@ -31,11 +31,11 @@ struct Report {
     versions: u64,
     highest_id: u64,
     mode: String,
-    findings: Vec<Finding>,
+    findings: Vec<AdoptionFinding>,
 }
 
 #[derive(Deserialize, Serialize)]
-struct Finding {
+struct AdoptionFinding {
     kind: String,
     severity: String,
     message: String,

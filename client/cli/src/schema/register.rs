@@ -24,7 +24,7 @@ pub struct Register {
 }
 
 #[derive(Deserialize, Serialize)]
-struct Registered {
+struct RegisteredVersion {
     #[serde(skip_deserializing)]
     subject: String,
     /// `None` if the registry does not say.
@@ -32,7 +32,7 @@ struct Registered {
     id: u32,
 }
 
-impl Shown for Registered {
+impl Shown for RegisteredVersion {
     fn table(&self) -> String {
         let mut table = Table::new(&["SUBJECT", ">VERSION", ">ID"]);
         table.row([
@@ -64,11 +64,11 @@ pub async fn register(
     let reply = client
         .change("POST", &format!("{path}/versions{query}"), &body)
         .await?;
-    let mut registered: Registered = reply.json()?;
+    let mut registered: RegisteredVersion = reply.json()?;
     if registered.version.is_none() {
         // The schema is registered even if this lookup fails.
         let found = client.send("POST", &format!("{path}{query}"), &body).await;
-        let found = found.and_then(|reply| reply.json::<Registered>());
+        let found = found.and_then(|reply| reply.json::<RegisteredVersion>());
         registered.version = found.ok().and_then(|found| found.version);
     }
     registered.subject = options.proposal.subject;

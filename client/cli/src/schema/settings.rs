@@ -54,7 +54,7 @@ pub struct Mode {
 }
 
 /// How the API and the output name a setting.
-struct Setting {
+struct SettingNames {
     path: &'static str,
     /// In a PUT request, and in the JSON output.
     name: &'static str,
@@ -63,7 +63,7 @@ struct Setting {
 }
 
 pub struct Request {
-    setting: Setting,
+    setting: SettingNames,
     scope: Scope,
     set: Option<String>,
     force: bool,
@@ -71,7 +71,7 @@ pub struct Request {
 
 impl From<Compatibility> for Request {
     fn from(Compatibility { set, scope }: Compatibility) -> Self {
-        let setting = Setting {
+        let setting = SettingNames {
             path: "/config",
             name: "compatibility",
             response_field: "compatibilityLevel",
@@ -88,7 +88,7 @@ impl From<Compatibility> for Request {
 
 impl From<Mode> for Request {
     fn from(Mode { set, force, scope }: Mode) -> Self {
-        let setting = Setting {
+        let setting = SettingNames {
             path: "/mode",
             name: "mode",
             response_field: "mode",
@@ -104,7 +104,7 @@ impl From<Mode> for Request {
 }
 
 struct Effective {
-    setting: Setting,
+    setting: SettingNames,
     subject: Option<String>,
     value: String,
     source: &'static str,

@@ -52,7 +52,7 @@ fn is_valid_map_entry(entry: &MessageDescriptor) -> bool {
     is_key && !key.is_list() && !value.is_list() && !value.is_map()
 }
 
-struct Parsed {
+struct ParsedFile {
     name: String,
     public_imports: Vec<String>,
     /// Until the compiler takes it.
@@ -63,7 +63,7 @@ struct Imports {
     root: String,
     schema: Schema,
     files_read: Cell<usize>,
-    parsed: RefCell<Vec<Parsed>>,
+    parsed: RefCell<Vec<ParsedFile>>,
 }
 
 impl FileResolver for Imports {
@@ -102,7 +102,7 @@ impl Imports {
         for index in std::mem::take(&mut file.public_dependency) {
             public_imports.push(file.dependency[index as usize].clone());
         }
-        parsed.push(Parsed {
+        parsed.push(ParsedFile {
             name: name.to_owned(),
             public_imports,
             file: Some(file),

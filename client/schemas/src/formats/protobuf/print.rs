@@ -22,13 +22,13 @@ pub(super) enum Style {
     Normalized,
 }
 
-pub(super) struct Printed {
+pub(super) struct PrintedFile {
     pub text: String,
     /// An option that the text lacks, because the descriptor's pool does not define it.
     pub undefined_option: Option<String>,
 }
 
-pub(super) fn print(file: &DynamicMessage, style: Style) -> Result<Printed, String> {
+pub(super) fn print(file: &DynamicMessage, style: Style) -> Result<PrintedFile, String> {
     let is_proto3 = match text(file, "syntax") {
         "proto3" => true,
         "proto2" | "" => false,
@@ -49,7 +49,7 @@ pub(super) fn print(file: &DynamicMessage, style: Style) -> Result<Printed, Stri
     printer.file(file);
     match printer.error {
         Some(error) => Err(error),
-        None => Ok(Printed {
+        None => Ok(PrintedFile {
             text: printer.out,
             undefined_option: printer.options.undefined,
         }),
