@@ -9,8 +9,9 @@ from kerberos.realm import Realm
 
 
 class Logd(broker.Logd):
-    def __init__(self, binary: str, scratch: pathlib.Path, realm: Realm, properties: Mapping[str, object], settings: Mapping[str, str]) -> None:
-        super().__init__(binary, scratch, settings, rpc=free_port(), auto_create=None)
+    def __init__(self, binary: str, scratch: pathlib.Path, realm: Realm, properties: Mapping[str, object], settings: Mapping[str, str],
+                 rpc: int | None = None) -> None:
+        super().__init__(binary, scratch, settings, rpc=rpc or free_port(), auto_create=None)
         self.sasl_port, self.audit_file = free_port(), self.home / "audit.log"
         self.sasl_bootstrap = f"localhost:{self.sasl_port}"
         lines = realm.broker_properties(self.port, self.sasl_port) | dict(properties)

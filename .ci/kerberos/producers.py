@@ -50,9 +50,14 @@ def go_client(realm: Realm, principal: str, mode: str, *flags: str) -> Applicati
     return Application([str(driver.install("kerberos", "go") / "client"), f"-mode={mode}", *login, *flags], realm.environment())
 
 
-def kerberos_producer(client: str, tools: pathlib.Path, realm: Realm, principal: str, topic: str, service: str = "kafka") -> Application:
+def kerberos_producer(client: str, tools: pathlib.Path, realm: Realm, principal: str, topic: str, service: str = "kafka",
+                      ca: pathlib.Path | None = None) -> Application:
+    """With `ca`, it uses TLS."""
     if client == "java":
-        return java_producer(tools, realm, topic, {"sasl.kerberos.service.name": service, "sasl.jaas.config": realm.jaas(principal)})
+        tls = {"security.protocol": "SASL_SSL", "ssl.truststore.type": "PEM", "ssl.truststore.location": str(ca)} if ca else {}
+        return java_producer(tools, realm, topic, {"sasl.kerberos.service.name": service, "sasl.jaas.config": realm.jaas(principal), "retries": "1000"} | tls)
     if client == "librdkafka":
-        return kcat_with_ticket(realm, principal, "-P", "-t", topic, service=service)
-    return go_client(realm, principal, client, f"-topic={topic}", f"-service={service}")
+        flags = ["-Xsecurity.protocol=SASL_SSL", f"-Xssl.ca.location={ca}"] if ca else []
+        # Without -E, kcat exits when it has no connection.
+        return kcat_with_ticket(realm, principal, *flags, "-E", "-P", "-t", topic, service=service)
+    return go_client(realm, principal, client, f"-topic={topic}", f"-service={service}", f"-ca={ca or ''}")

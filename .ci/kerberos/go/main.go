@@ -4,6 +4,8 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"flag"
 	"log"
 	"os"
@@ -28,6 +30,7 @@ var (
 	keytabFile = flag.String("keytab", "", "the client's keytab")
 	principal  = flag.String("principal", "", "the client, without its realm")
 	service    = flag.String("service", "kafka", "the first component of the broker's principal")
+	caFile     = flag.String("ca", "", "with this CA certificate, the producers use TLS")
 	topic      = flag.String("topic", "", "the topic to write")
 	logins     = flag.Int("logins", 0, "how many logins the benchmark makes")
 	duration   = flag.Duration("duration", 0, "how long the latency is measured")
@@ -50,9 +53,20 @@ func kerberosClient() *client.Client {
 	return result
 }
 
+// tlsConfig is nil without a CA.
+func tlsConfig() *tls.Config {
+	if *caFile == "" {
+		return nil
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(must(os.ReadFile(*caFile)))
+	return &tls.Config{RootCAs: roots}
+}
+
 func franzProducer() func([]byte) {
 	login := kerberos.Auth{Client: kerberosClient(), Service: *service}.AsMechanism()
-	producer := must(kgo.NewClient(kgo.SeedBrokers(flag.Arg(0)), kgo.SASL(login), kgo.ProducerLinger(0), kgo.RecordDeliveryTimeout(timeout)))
+	producer := must(kgo.NewClient(kgo.SeedBrokers(flag.Arg(0)), kgo.DialTLSConfig(tlsConfig()), kgo.SASL(login),
+		kgo.ProducerLinger(0), kgo.RecordDeliveryTimeout(timeout)))
 	return func(value []byte) {
 		check(producer.ProduceSync(context.Background(), &kgo.Record{Topic: *topic, Value: value}).FirstErr())
 	}
@@ -61,6 +75,9 @@ func franzProducer() func([]byte) {
 func saramaProducer(saslVersion int16) func([]byte) {
 	settings := sarama.NewConfig()
 	settings.Producer.Return.Successes, settings.Producer.RequiredAcks = true, sarama.WaitForAll
+	settings.Producer.Retry.Max = int(timeout / settings.Producer.Retry.Backoff)
+	settings.Metadata.Retry.Max = int(timeout / settings.Metadata.Retry.Backoff)
+	settings.Net.TLS.Enable, settings.Net.TLS.Config = *caFile != "", tlsConfig()
 	settings.ApiVersionsRequest = saslVersion != sarama.SASLHandshakeV0
 	sasl := &settings.Net.SASL
 	sasl.Enable, sasl.Mechanism, sasl.Version = true, sarama.SASLTypeGSSAPI, saslVersion
