@@ -114,14 +114,24 @@ impl<'a> Lexer<'a> {
                 '"' | '\'' => return self.quoted(c).map(Token::Text),
                 c if c.is_whitespace() => {}
                 c if SYMBOLS.contains(c) => return Ok(Token::Symbol(c)),
-                c => {
-                    let in_word = |c: &char| !c.is_whitespace() && !SYMBOLS.contains(*c);
-                    let rest = std::iter::from_fn(|| self.chars.next_if(in_word));
-                    return Ok(Token::Text([c].into_iter().chain(rest).collect()));
-                }
+                c => return Ok(Token::Text(self.word(c))),
             }
         }
         Ok(Token::End)
+    }
+
+    /// A comment ends a word only if white space follows its marker, so that an unquoted URL or password stays whole.
+    fn word(&mut self, first: char) -> String {
+        let mut word = String::from(first);
+        loop {
+            let mut ahead = self.chars.clone();
+            match (ahead.next(), ahead.next(), ahead.next()) {
+                (None, ..) => return word,
+                (Some('/'), Some('/' | '*'), Some(c)) if c.is_whitespace() => return word,
+                (Some(c), ..) if c.is_whitespace() || SYMBOLS.contains(c) => return word,
+                _ => word.extend(self.chars.next()),
+            }
+        }
     }
 
     fn skip_block_comment(&mut self) {
@@ -187,6 +197,12 @@ mod tests {
         assert_eq!((sections.len(), sections["KafkaServer"].len()), (2, 2));
         let options = &sections["KafkaServer"][0].options;
         assert_eq!(options.keys().collect::<Vec<_>>(), ["user_y"]);
+    }
+
+    #[test]
+    fn a_comment_ends_a_word() {
+        let module = parse_module("a required b=x// one two\n c=y/* three */ d=z//z;").unwrap();
+        assert_eq!(Vec::from_iter(module.options.values()), ["x", "y", "z//z"]);
     }
 
     #[test]
