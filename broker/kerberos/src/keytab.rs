@@ -109,8 +109,11 @@ impl Keytab {
                 && (!is_known || entry.principal.is_same_service(service))
         });
         let mut exact = candidates.clone().filter(|entry| entry.version == version);
+        // To Java, a key of version 0 fits every ticket.
+        let unversioned = candidates.clone().filter(|entry| entry.version == 0);
+        let ordered = exact.clone().chain(unversioned).chain(candidates);
         let mut tried = Vec::new();
-        for key in exact.clone().chain(candidates).flat_map(|entry| &entry.key) {
+        for key in ordered.flat_map(|entry| &entry.key) {
             if tried.len() < KEYS_TRIED_MAX && !tried.contains(&key) {
                 tried.push(key);
                 if let Some(plaintext) = key.decrypt(Usage::Ticket, ticket.ciphertext) {

@@ -93,6 +93,13 @@ fn aliases_every_key_version_and_times_within_the_skew_are_accepted() {
 }
 
 #[test]
+fn a_key_of_version_0_is_tried_before_other_versions() {
+    let entries = [1, 2, 3, 4, 0].map(|version| ("host", version, 18, version as u8 + 1));
+    let keytab = Keytab::parse(&keytab_file(&entries), &[]).unwrap();
+    log_in(&keytab, NOW, &[VALID.token(), choice(SUBKEY, 1, 0)]).unwrap();
+}
+
+#[test]
 fn each_fault_is_refused_with_its_cause() {
     let faults: &[(Change, &str)] = &[
         (
