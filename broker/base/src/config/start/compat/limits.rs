@@ -27,6 +27,7 @@ const ADJUSTABLE: &[(&str, Adjust)] = &[
     ("group.min_session_timeout_ms", Adjust::Both),
     ("kafka.connection_rate_max", Adjust::Both),
     ("kafka.fetch_max_bytes", Adjust::Both),
+    ("kerberos.skew_seconds", Adjust::Lower),
     ("limits.fetch_sessions", Adjust::Both),
     ("limits.idle_timeout_ms", Adjust::Both),
     // With 0, Kafka admits nobody.

@@ -15,6 +15,7 @@ fn start(lines: &str) -> Result<Config, String> {
         &[
             ("/jaas", &jaas),
             ("/etc/krb5.conf", krb5),
+            ("/lax", "[libdefaults]\nclockskew=86400"),
             ("/includes", "includedir /d"),
             ("/unusual", "[LibDefaults]\ndefault_realm=D\nclockskew=5m"),
         ],
@@ -86,6 +87,7 @@ fn the_default_realm_is_the_jvms_or_must_be_set() {
     let with = |rest| start(&format!("{OPTIONS} -Djava.security.krb5.conf={rest}"));
     let raw = with("/unusual").unwrap().written.kerberos;
     assert_eq!((raw.default_realm.as_str(), raw.skew_seconds), ("D", 300));
+    assert_eq!(with("/lax").unwrap().written.kerberos.skew_seconds, 3_600);
     refused(with("/includes"), "DEFAULT_REALM");
     with("/includes\nLOGD_KERBEROS__DEFAULT_REALM=E").unwrap();
     start("KAFKA_LISTENER_NAME_IN_SASL_KERBEROS_PRINCIPAL_TO_LOCAL_RULES=DEFAULT").unwrap();
