@@ -5,7 +5,7 @@
 //! starts a session without it.
 
 use super::admission::Admission;
-use super::error::{AuthError, LOGIN_DEADLINE, Rejection};
+use super::error::{AuthError, GSSAPI_LOGIN_DEADLINE, LOGIN_DEADLINE, Rejection};
 use super::gssapi::{GssapiExchange, GssapiStep};
 use super::messages::{self, ClientMessage};
 use super::reply::{Attempt, Reply, SaslFraming};
@@ -160,7 +160,10 @@ impl Authenticator {
     /// When the client must have authenticated.
     pub fn deadline(&self) -> Option<Instant> {
         let begun = self.first_byte.filter(|_| self.awaits_first_login());
-        begun.map(|begun| begun + LOGIN_DEADLINE)
+        begun.map(|begun| match self.offers(SaslMechanism::Gssapi) {
+            true => begun + GSSAPI_LOGIN_DEADLINE,
+            false => begun + LOGIN_DEADLINE,
+        })
     }
 
     /// Whether the session had expired when a request arrived. The request's turn may come much later.

@@ -538,6 +538,16 @@ fn a_kerberos_session_needs_no_stored_user_and_keeps_its_principal() {
 }
 
 #[test]
+fn a_kerberos_client_has_time_to_reach_its_kdc() {
+    for (admission, seconds) in [(admission(true, None), 10), (with_kerberos(), 60)] {
+        let mut talk = Talk::new(admission);
+        talk.authenticator.bytes_arrived(talk.now);
+        talk.after(seconds);
+        assert_eq!(talk.authenticator.deadline(), Some(talk.now));
+    }
+}
+
+#[test]
 fn a_kerberos_failure_tells_a_rejection_from_an_outage() {
     let rejected = Attempt::Rejected(Rejection::Kerberos("the ticket expired".into()));
     for (token, attempt) in [("old", rejected), ("busy", Attempt::Unavailable)] {

@@ -7,6 +7,9 @@ use std::time::Duration;
 /// Authentication must be complete this long after the connection's first byte.
 pub(super) const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
 
+/// Where GSSAPI is offered: its clients contact their KDC in the middle of the login, and wait seconds for each failed attempt.
+pub(super) const GSSAPI_LOGIN_DEADLINE: Duration = Duration::from_secs(60);
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthError {
     #[error(
@@ -17,7 +20,7 @@ pub enum AuthError {
     Interrupted(&'static str),
     #[error("the client sent something else than a login")]
     Malformed,
-    #[error("the client did not log in within {} s", LOGIN_DEADLINE.as_secs())]
+    #[error("the client did not log in within {} s ({} s where GSSAPI is offered)", LOGIN_DEADLINE.as_secs(), GSSAPI_LOGIN_DEADLINE.as_secs())]
     TimedOut,
     #[error("the client wants to log in by {0:?}; set sasl.mechanism to one of {1}")]
     UnsupportedMechanism(String, String),
