@@ -11,6 +11,8 @@ mod check;
 mod describe;
 mod merge;
 mod overrides;
+#[cfg(test)]
+mod security_tests;
 mod snapshot;
 mod throttled;
 
