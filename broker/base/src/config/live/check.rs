@@ -41,17 +41,6 @@ fn check_auth_method(name: &str, value: &str, config: &Config) -> Result<(), Set
     }
 }
 
-fn check_keytab(name: &str, value: &str, config: &Config) -> Result<(), SettingError> {
-    match config.check_keytab() {
-        Err(error) if name == "sasl.enabled.mechanisms" => Err(SettingError::Invalid {
-            name: name.to_owned(),
-            value: value.to_owned(),
-            why: error.to_string(),
-        }),
-        _ => Ok(()),
-    }
-}
-
 /// Turning TLS off must not make the enabled mechanisms unusable, because nobody could log in to take it back.
 fn check_mechanisms_remain(
     snapshot: &ConfigSnapshot,
@@ -143,7 +132,6 @@ pub fn check(
         }
         check_dynamic_min(&name, &value)?;
         check_auth_method(&name, &value, &merged.config)?;
-        check_keytab(&name, &value, &merged.config)?;
         check_bucket(&name, &value, &merged.config)?;
         let kept_as = match (check_default(&name, &value), setting_named(&name)) {
             (Some(checked), _) => checked?,

@@ -36,6 +36,7 @@ fn a_security_setting_that_a_broker_cannot_apply_still_refuses_clients_on_every_
             Acls::On,
         ),
         (&[], &[(MECHANISMS, "PLAIN")], ", with PLAIN", Acls::On),
+        (&[], &[(MECHANISMS, "GSSAPI")], ", with GSSAPI", Acls::On),
         (
             &[SCRAM],
             &[(MECHANISMS, "SCRAM-SHA-256,PLAIN")],

@@ -7,7 +7,7 @@ use crate::config::convert::optional;
 use crate::config::error::ConfigError;
 use crate::config::group::GroupDefaults;
 use crate::config::raw::RawConfig;
-use crate::config::sections::auth::{Acls, AuthConfig, FirstUsers, SaslMechanism};
+use crate::config::sections::auth::{Acls, AuthConfig, FirstUsers};
 use crate::config::sections::kerberos::{self, KerberosConfig};
 use crate::config::sections::limits::{LimitsConfig, RawLimits};
 use crate::config::sections::oauth::{self, OAuthConfig};
@@ -98,7 +98,6 @@ impl TryFrom<RawConfig> for Config {
             )?,
         };
         let config = Self::resolve(&raw, &raw, ports)?;
-        config.check_keytab()?;
         Ok(Self { warnings, ..config })
     }
 }
@@ -205,20 +204,6 @@ impl Config {
         next.limits.max_connections = next.limits.max_connections.min(self.connections_room);
         next.limits.requests_in_flight_is_set |= self.limits.requests_in_flight_is_set;
         Ok(next)
-    }
-
-    /// [`Self::changed`] does not check this: a broker that left out the cluster's mechanisms might admit everybody.
-    pub(crate) fn check_keytab(&self) -> Result<(), ConfigError> {
-        let is_needed = self
-            .listeners()
-            .any(|l| l.terms.mechanisms.contains(&SaslMechanism::Gssapi));
-        match is_needed && self.kerberos.is_none() {
-            true => Err(ConfigError::security(
-                "auth.mechanisms",
-                "GSSAPI needs kerberos.keytab_file",
-            )),
-            false => Ok(()),
-        }
     }
 
     /// The defaults and limits of a group's configuration.

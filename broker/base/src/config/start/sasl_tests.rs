@@ -110,9 +110,3 @@ fn the_jwks_is_a_path_or_a_url() {
         assert_eq!(location(text, allow_http), url);
     }
 }
-
-#[test]
-fn a_broker_without_a_keytab_still_requires_the_clusters_gssapi() {
-    let config = change(&start(&[], &[]).unwrap(), &[("auth.mechanisms", "GSSAPI")]).unwrap();
-    assert!(config.kafka.listeners[0].terms.required);
-}

@@ -131,6 +131,9 @@ fn mechanisms(
                 "OAUTHBEARER needs oauth.jwks, oauth.issuer and oauth.audience",
             ))
         }
+        Some(SaslMechanism::Gssapi) if raw.kerberos.keytab_file.is_empty() => Err(
+            ConfigError::security("auth.mechanisms", "GSSAPI needs kerberos.keytab_file"),
+        ),
         Some(mechanism) => Ok(mechanism),
         None => Err(ConfigError::Range {
             key: "auth.mechanisms",
