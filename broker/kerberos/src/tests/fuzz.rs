@@ -1,4 +1,4 @@
-//! Mutates keytabs and tokens. No input may cause a panic, a large allocation, or a login as somebody else.
+//! Fuzz tests of the keytab and token parsers. No input may cause a panic or a large allocation, or authenticate as another principal.
 
 use super::*;
 
