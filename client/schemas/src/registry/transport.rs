@@ -76,7 +76,9 @@ impl RegistryResponse {
                     url,
                     "the topic _schemas belongs to another registry; `logctl schema adopt` takes it over",
                 ),
-                Some((50001.., Some(why))) => unreachable(url, format!("HTTP {status}: {why}")),
+                Some((50001.., Some(why))) => Error::Unreachable(one_line(format!(
+                    "the schema registry at {url} responded with HTTP {status}: {why}"
+                ))),
                 _ => unreachable(url, format!("HTTP {status}")),
             },
         )

@@ -209,6 +209,25 @@ async fn a_failing_registry_is_asked_again_until_the_timeout() {
     );
 }
 
+#[tokio::test]
+async fn a_registry_that_explains_its_failure_is_not_called_unreachable() {
+    let stub = StubRegistry::start();
+    let body = r#"{"error_code": 50001, "message": "The disk is full."}"#;
+    stub.respond("/schemas/ids/1", "500 Internal Server Error", body);
+    let transport = HttpTransport::new(&settings(&stub.url())).unwrap();
+    let error = transport
+        .send("GET", "/schemas/ids/1", "", 1)
+        .await
+        .err()
+        .unwrap();
+    let expected = "responded with HTTP 500 Internal Server Error: The disk is full.";
+    // The variant stays, because callers retry on it.
+    assert!(
+        matches!(&error, Error::Unreachable(why) if why.ends_with(expected)),
+        "{error:?}"
+    );
+}
+
 #[test]
 fn settings_that_expose_a_password_are_refused() {
     for (url, expected) in [
