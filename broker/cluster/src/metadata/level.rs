@@ -19,6 +19,7 @@
 //! | 15 | logged expiration and compact state of producers; recorded losses of links and backups; S3 host names in use |
 //! | 16 | catch-up that its receiver paces; checks and repairs of replica placement; topics that a restore left behind; forgotten producers and the floor of producer IDs |
 //! | 17 | the topic settings of Kafka 3 (`topic_config::since`); `metadata.version` for Kafka's tools; a floor of producer IDs for each deleted topic's name; the schema registry; GSSAPI in dynamic configuration |
+//! | 18 | nothing yet: new stored records, commands and peer messages of 0.1.5 belong here |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -31,7 +32,7 @@ use std::fmt;
 pub struct FeatureLevel(u32);
 
 /// What this build understands: the last line of the table above.
-pub const BUILD: FeatureLevel = FeatureLevel(17);
+pub const BUILD: FeatureLevel = FeatureLevel(18);
 
 impl FeatureLevel {
     /// Builds below it cannot open data directories of format 2.
