@@ -15,13 +15,11 @@ from events.systems import LOGD, running
 from harness import driver
 
 CLIENT_TIMEOUT = 30
-SYSTEMS = [LOGD, KAFKA, OLD_KAFKA]
 
 
 def parse() -> argparse.Namespace:
     parser = driver.parser(__doc__)
-    parser.add_argument("--results", type=pathlib.Path, help="where runs are saved; Kafka's earlier runs in it are used again")
-    parser.add_argument("--systems", nargs="*", choices=SYSTEMS, default=SYSTEMS, help="run only these; with none, only compare the saved runs")
+    parser.add_argument("--results", type=pathlib.Path, help="where Kafka's runs are saved, and reused until the test or a client changes")
     parser.add_argument("--events", nargs="+", choices=EVENTS, default=list(EVENTS))
     parser.add_argument("--clients", nargs="+", choices=LIBRARIES, default=list(LIBRARIES))
     parser.add_argument("--page", type=pathlib.Path, help="write the tables to this Markdown file, replacing its earlier ones")
@@ -48,6 +46,7 @@ def run_system(options: argparse.Namespace, results: Results, system: str, event
         if system == LOGD:
             for event in events:
                 run(event, libraries)
+            return
         while due := {event: clients for event in events if (clients := due_on_kafka(event))}:
             for event, clients in due.items():
                 run(event, clients)
@@ -57,18 +56,16 @@ def main() -> None:
     options = parse()
     results = Results(options.results or options.scratch / "results")
     events, libraries = [EVENTS[name] for name in options.events], [LIBRARIES[name] for name in options.clients]
-    for system in options.systems:
+    for system in (LOGD, KAFKA, OLD_KAFKA):
         run_system(options, results, system, events, libraries)
     cells = [cell for event in events for cell in results.compare(event, libraries)]
-    worse = [cell for cell in cells if cell.logd and cell.kafka and cell.worse()]
-    for cell in worse:
-        print(table.explain(cell))
-    if missing := [cell.name for cell in cells if not cell.logd or not cell.kafka]:
-        sys.exit(f"no verdict: {len(missing)} cells have not run on both systems, such as {missing[0]}")
+    for cell in cells:
+        if cell.worse() or cell.differs_as_expected():
+            print(table.explain(cell))
     if options.page:
         table.write(options.page, cells)
     print(table.summary(cells))
-    sys.exit(1 if worse else 0)
+    sys.exit(1 if any(cell.worse() for cell in cells) else 0)
 
 
 if __name__ == "__main__":

@@ -34,16 +34,18 @@ def outcome(runs: Sequence[Cell]) -> str:
 
 
 def explain(cell: Comparison) -> str:
-    assert cell.logd
-    return f"WORSE {cell.name} ({', '.join(cell.worse())}): logd {outcome([cell.logd])}; Kafka {outcome(cell.kafka)}; {cell.logd.errors}"
+    title = f"WORSE {cell.name} ({', '.join(cell.worse())})" if cell.worse() else f"expected {cell.name}"
+    return f"{title}: logd {outcome([cell.logd])}; Kafka {outcome(cell.kafka)}; {cell.logd.errors}"
 
 
 def summary(cells: Sequence[Comparison]) -> str:
-    pauses = [pair for cell in cells if cell.event.is_fault and cell.logd and (pair := comparable_pauses(cell.logd, cell.kafka))]
+    pauses = [pair for cell in cells if cell.event.is_fault and (pair := comparable_pauses(cell.logd, cell.kafka))]
     delayed = [logd / kafka for logd, kafka in pauses if kafka > 2]
     text = f"Cells that are worse on logd than on Kafka: {sum(bool(cell.worse()) for cell in cells)} of {len(cells)}."
     if undecided := sum(cell.needs_kafka_run() for cell in cells):
         text += f" Of those, {undecided} have fewer than five runs on Kafka, so further runs may clear them."
+    if listed := sum(cell.differs_as_expected() for cell in cells):
+        text += f" Another {listed} differ only as expected."
     if delayed:
         text += (f" A killed broker delays {len(delayed)} cells for more than 2 s on Kafka. There, logd's pause is {statistics.median(delayed):.2f} of"
                  f" Kafka's in the median and {max(delayed):.2f} at most; in {sum(ratio <= AIM for ratio in delayed)} cells it is a fifth or less.")
@@ -51,15 +53,15 @@ def summary(cells: Sequence[Comparison]) -> str:
 
 
 def overview_row(cells: Sequence[Comparison]) -> str:
-    logd = [cell.logd for cell in cells if cell.logd]
+    logd = [cell.logd for cell in cells]
     return row(cells[0].event.title, sum(bool(cell.worse()) for cell in cells),
                sum(bool(run.failures) for run in logd), sum(bool(cell.kafka[0].failures) for cell in cells),
                f"{statistics.median(run.pause for run in logd):.1f} s", f"{statistics.median(cell.kafka[0].pause for cell in cells):.1f} s")
 
 
 def both_systems(cell: Comparison) -> Iterable[str]:
-    assert cell.logd
-    return f"**{outcome([cell.logd])} (worse)**" if cell.worse() else outcome([cell.logd]), outcome(cell.kafka)
+    mark = "**{} (worse)**" if cell.worse() else "{} (expected)" if cell.differs_as_expected() else "{}"
+    return mark.format(outcome([cell.logd])), outcome(cell.kafka)
 
 
 def markdown(cells: Sequence[Comparison]) -> str:

@@ -1,8 +1,9 @@
-"""The judgement of a cell, and its comparison with Kafka."""
+"""The judgement of a cell, and its comparison with Kafka, and the expected differences."""
 
 import unittest
 from collections import Counter
 
+from events.expected import parse
 from events.verdict import KAFKA_RUNS, Cell, Sent, judge, needs_kafka_run, worse
 
 
@@ -78,8 +79,47 @@ class Comparison(unittest.TestCase):
 
     def test_kafka_runs_again_only_while_a_cell_is_worse(self):
         bad = cell(0, 0, "lost")
-        self.assertTrue(needs_kafka_run(None, [], False))
-        self.assertFalse(needs_kafka_run(None, [cell()], False))
+        self.assertTrue(needs_kafka_run(cell(), [], False))
         self.assertFalse(needs_kafka_run(cell(), [cell()], False))
         self.assertTrue(needs_kafka_run(bad, [cell()] * (KAFKA_RUNS - 1), False))
         self.assertFalse(needs_kafka_run(bad, [cell()] * KAFKA_RUNS, False))
+
+
+class ExpectedDifferences(unittest.TestCase):
+    BUSY, PAUSED, OTHER_EVENT, OTHER_LIBRARY = CELLS = "kill go/plain/busy", "kill go/plain/paused", "none go/plain/busy", "kill js/plain/busy"
+    CAUSE = "go 1.2 | reader.go Reader.run | It starts again."
+
+    def excused(self, heading, kafka):
+        return parse(f"# A comment.\n\n{heading}\n  {self.BUSY}\n", self.CELLS)[self.BUSY].excused(kafka)
+
+    def test_only_the_listed_kinds_are_excused(self):
+        excused = self.excused(f"reread, consumer stopped | {self.CAUSE}", {})
+        self.assertEqual(worse(cell(9, 9, "reread", "missed", "consumer stopped"), [cell()], False, excused), ["missed", "pause"])
+        self.assertFalse(needs_kafka_run(cell(0, 0, "reread"), [cell()], False, excused))
+        self.assertTrue(needs_kafka_run(cell(0, 0, "reread", "missed"), [cell()], False, excused))
+
+    def test_a_loss_is_excused_only_if_kafka_has_reproduced_it(self):
+        heading = f"lost, failed | {self.CAUSE} | Kafka loses in {self.PAUSED}"
+        self.assertEqual(self.excused(heading, {self.PAUSED: [cell(), cell(0, 0, "lost")]}), {"lost", "failed"})
+        for kafka in ({}, {self.PAUSED: [cell(0, 0, "failed")]}, {self.OTHER_EVENT: [cell(0, 0, "lost")]}):
+            self.assertEqual(self.excused(heading, kafka), {"failed"})
+
+    def test_a_cell_can_have_several_causes(self):
+        self.assertEqual(self.excused(f"reread | {self.CAUSE}\n  {self.BUSY}\npause | {self.CAUSE}", {}), {"reread", "pause"})
+
+    def test_invalid_entries_are_rejected(self):
+        for heading, name, problem in [
+            ("reread | go 1.2 | reader.go Reader.run | ", self.BUSY, "the cause"),
+            ("reread | go 1.2 | reader.go | It starts again.", self.BUSY, "the file and function"),
+            ("", self.BUSY, "the cause"),
+            (f"repeated | {self.CAUSE}", self.BUSY, "the kinds of failure"),
+            (f"reread | {self.CAUSE}", "", "has no cell"),
+            (f"reread | {self.CAUSE}", "kill go/plain/*", "there is no cell"),
+            (f"reread | {self.CAUSE}", self.OTHER_LIBRARY, "another library"),
+            (f"reread | {self.CAUSE}", f"{self.BUSY}\n  {self.BUSY}", "listed twice"),
+            (f"lost | {self.CAUSE}", self.BUSY, "need each other"),
+            (f"lost | {self.CAUSE} | Kafka loses in {self.OTHER_EVENT}", self.BUSY, "is not a cell of"),
+            (f"lost | {self.CAUSE} | Kafka loses in {self.OTHER_LIBRARY}", self.BUSY, "is not a cell of"),
+        ]:
+            with self.subTest(heading=heading, name=name), self.assertRaisesRegex(ValueError, problem):
+                parse(f"{heading}\n  {name}\n", self.CELLS)

@@ -1,7 +1,7 @@
 """What one client experienced in one event, and whether that is worse on logd than on Kafka. No I/O."""
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 
 KAFKA_RUNS = 5
@@ -11,6 +11,7 @@ FORGOTTEN_PRODUCER_WAIT = 3.0
 LOST, DUPLICATED, FAILED, UNANSWERED, MISSED, REREAD = "lost", "duplicated", "failed", "unanswered", "missed", "reread"
 PRODUCER_STOPPED, CONSUMER_STOPPED = "producer stopped", "consumer stopped"
 SLOW = "pause"
+KINDS = (LOST, DUPLICATED, FAILED, UNANSWERED, MISSED, REREAD, PRODUCER_STOPPED, CONSUMER_STOPPED, SLOW)
 
 
 @dataclass
@@ -72,15 +73,15 @@ def comparable_pauses(logd: Cell, kafka: Sequence[Cell]) -> tuple[float, float] 
     return logd.pause, max(run.pause for run in kafka)
 
 
-def worse(logd: Cell, kafka: Sequence[Cell], may_wait: bool) -> list[str]:
+def worse(logd: Cell, kafka: Sequence[Cell], may_wait: bool, excused: Collection[str] = ()) -> list[str]:
     """The kinds of failure that no run on Kafka shows, and SLOW for too long a pause. `may_wait` allows for a forgotten producer's wait."""
     assert kafka, "there is no run on Kafka to compare with"
     kinds = [kind for kind in logd.failures if not any(kind in run.failures for run in kafka)]
     if (pauses := comparable_pauses(logd, kafka)) and pauses[0] > 2 * pauses[1] + 1 + may_wait * FORGOTTEN_PRODUCER_WAIT:
         kinds.append(SLOW)
-    return kinds
+    return [kind for kind in kinds if kind not in excused]
 
 
-def needs_kafka_run(logd: Cell | None, kafka: Sequence[Cell], may_wait: bool) -> bool:
+def needs_kafka_run(logd: Cell, kafka: Sequence[Cell], may_wait: bool, excused: Collection[str] = ()) -> bool:
     """More runs on Kafka can only clear a cell, so they are made only while it is worse."""
-    return not kafka or (logd is not None and len(kafka) < KAFKA_RUNS and bool(worse(logd, kafka, may_wait)))
+    return not kafka or (len(kafka) < KAFKA_RUNS and bool(worse(logd, kafka, may_wait, excused)))
