@@ -24,6 +24,7 @@ import tellers  # noqa: E402, F401: and these
 import two_replicas  # noqa: E402, F401: and these
 from catalogue import CATALOGUE, also_with_two_replicas, scenario, with_bank  # noqa: E402
 from day import Day  # noqa: E402
+from harness.driver import add_shard_option  # noqa: E402
 from harness.logctl import Logctl  # noqa: E402
 from harness.namespaces import enter_private_mounts, enter_private_network  # noqa: E402
 from harness.report import DEADLINE, until  # noqa: E402
@@ -414,6 +415,7 @@ def arguments():
     parser.add_argument("--tools", help="the folder that .ci/install names, for days with a bank")
     parser.add_argument("--keep", action="store_true", help="keep the data of good runs too")
     parser.add_argument("--verbose", action="store_true", help="print the timeline as it goes")
+    add_shard_option(parser, "scenarios")
     options = parser.parse_args()
     if not options.list and not options.logd:
         parser.error("say which broker: --logd BINARY")
@@ -427,7 +429,7 @@ def main():
     if options.list:
         print("\n".join(f"{name:34} {s.fault.__doc__} [brokers: {', '.join(map(str, s.brokers))}]" for name, s in CATALOGUE.items()))
         return
-    chosen = fitting if options.all else options.only
+    chosen = options.shard.of(fitting if options.all else options.only)
     wrong = [name for name in chosen if name not in fitting]
     if wrong:
         sys.exit(f"not a scenario for {options.brokers} brokers: {', '.join(wrong)}; see --list")
@@ -437,7 +439,7 @@ def main():
     enter_private_mounts()
     good = [Day(options, CATALOGUE[name]).run() for name in chosen]
     print(f"{sum(good)} passed, {len(good) - sum(good)} failed")
-    sys.exit(0 if all(good) else 1)
+    sys.exit(0 if good and all(good) else 1)
 
 
 if __name__ == "__main__":

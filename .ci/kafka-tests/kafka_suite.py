@@ -170,10 +170,12 @@ def main() -> None:
     parser.add_argument("--attempts", type=int, default=suite.ATTEMPTS, help="how often a test that fails unexpectedly is run")
     parser.add_argument("--kafka", action="store_true", help="run against Apache Kafka, to compare; every test is then expected to pass")
     parser.add_argument("--trace", action="store_true", help="log the requests and responses of listeners without TLS")
+    driver.add_shard_option(parser, "classes")
     options = driver.parse(parser)
     command, tests = build(options.kafka)
     run = Run(options, command, dict.fromkeys(tests, Expectation(PASSED)) if options.kafka else read_expectations(tests))
-    results = run.run([test for test in tests if any(fnmatch.fnmatchcase(test, pattern) for pattern in options.only)])
+    classes = options.shard.of(sorted(by_class(tests)))
+    results = run.run([test for test in tests if class_of(test) in classes and any(fnmatch.fnmatchcase(test, pattern) for pattern in options.only)])
     for problem in run.problems:
         print(f"FAIL {problem}")
     print_counts(results, run.expected)
