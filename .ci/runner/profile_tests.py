@@ -38,7 +38,7 @@ class Timing:
 
 
 def list_tests() -> Iterator[Test]:
-    build = ["cargo", "test", "--locked", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]
+    build = [f"{ROOT}/.ci/run", "cargo", "test", "--locked", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]
     for message in map(json.loads, subprocess.check_output(build, cwd=ROOT).splitlines()):
         if (executable := message.get("executable")) and message["profile"]["test"]:
             if "proc-macro" in message["target"]["kind"]:  # needs the compiler's shared libraries

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from harness.process import Process
 from harness.report import DEADLINE
-from runner.schedule import BY_NAME
+from runner.stages import ALL
 
 from stages.manual_output import missing_line
 
@@ -55,7 +55,7 @@ def commands_of(page: Path) -> list[Command]:
         for comment in block["marks"].splitlines():
             mark = MARK.fullmatch(comment.strip())
             assert mark, f"{page}:{number}: invalid mark; see .ci/README.md"
-            assert mark["stage"] in (None, *BY_NAME), f"{page}:{number}: there is no stage {mark['stage']}"
+            assert mark["stage"] in (None, *(stage.family for stage in ALL)), f"{page}:{number}: there is no stage {mark['stage']}"
             marked = [line for line in lines if (mark["only"] or "") in line]
             assert marked, f"{page}:{number}: the mark matches no command"
             exemptions |= dict.fromkeys(marked, f"{mark['kind']}: {mark['reason']}")

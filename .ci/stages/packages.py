@@ -283,8 +283,8 @@ def try_all(packages: pathlib.Path, scratch: pathlib.Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--logd", required=True, type=pathlib.Path, help="packed, with the logctl beside it, unless --build")
-    parser.add_argument("--build", action="store_true", help="build what users get: static, optimised programs")
+    parser.add_argument("--logd", required=True, type=pathlib.Path, help="packed, with the logctl beside it")
+    parser.add_argument("--static", action="store_true", help="require static programs, as users get them")
     parser.add_argument("--scratch", required=True, type=pathlib.Path, help="where packages, data and logs go")
     parser.add_argument("--tools", help="unused: every driver is given it")
     options = parser.parse_args()
@@ -293,8 +293,8 @@ def main() -> None:
     if os.environ.get("APART"):
         try_all(packages, scratch)
     scratch.mkdir()
-    programs = ["--pgo"] if options.build else ["--programs", options.logd.resolve().parent]
-    subprocess.run([ROOT / "docker/package", packages, *programs], check=True)
+    subprocess.run([ROOT / "docker/package", packages, "--programs", options.logd.resolve().parent], check=True)
+    assert not options.static or not libraries(packages / "logd"), f"{options.logd} is not static"
     environment = {key: value for key, value in os.environ.items() if not key.startswith(("LOGD_", "LOGCTL_"))}
     apart = ["unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "bash", "-c", SET_APART, "bash", sys.executable, *sys.argv]
     sys.exit(subprocess.run(apart, env={**environment, "APART": str(scratch)}).returncode)

@@ -17,7 +17,6 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     env:
-      CARGO_INCREMENTAL: "0" # as in .ci/run, so that both steps share their builds
       RUSTUP_TOOLCHAIN: "1.95" # rust-version in Cargo.toml
     steps:
       - uses: actions/checkout@v5
@@ -32,7 +31,7 @@ jobs:
         with:
           path: |
             ~/.cargo/registry
-            target
+            ~/.cache/logd-ci/trees
           key: test-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
       - run: .ci/run quick --keep-going
-      - run: cargo test --workspace --locked --no-fail-fast
+      - run: .ci/run cargo test --workspace --locked --no-fail-fast
