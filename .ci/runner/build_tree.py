@@ -17,7 +17,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, field
 
 # Cargo never deletes the builds of earlier versions and features. A merge run needs a quarter of this.
 TARGET_BYTES_MAX = 40 * 10**9
@@ -33,6 +33,16 @@ class File:
     content: bytes
     is_executable: bool = False
     is_link: bool = False
+
+
+@dataclass(frozen=True)
+class State:
+    """What the last run left in the tree. The default matches no build."""
+
+    key: str = ""
+    boot: str | None = None  # the machine's boot ID while a run has not ended
+    sources: dict[str, int] = field(default_factory=dict)  # modification times
+    outputs: dict[str, list[int]] = field(default_factory=dict)  # sizes and modification times
 
 
 def cache_directory() -> pathlib.Path:
@@ -122,23 +132,25 @@ class BuildTree:
     @contextlib.contextmanager
     def synchronized(self, generation: str = "") -> Iterator[None]:
         """Makes the locked tree equal to the checkout. The builds of another `generation` are discarded."""
-        key = self.toolchain_key() + generation
-        self.copy_files()
-        self.discard_untrusted_builds(key)
-        self.save_state({"key": key, "boot": boot_id()})
+        key, state = self.toolchain_key() + generation, self.load_state()
+        self.copy_files(state.sources)
+        self.discard_untrusted_builds(key, state)
+        sources = {name: (self.root / name).lstat().st_mtime_ns for name in self.files}
+        self.save_state(State(key, boot_id(), sources))
         try:
             self.create_repository()
             yield
         finally:
             subprocess.run(["sync", "--file-system", self.home], check=True)
-            self.save_state({"key": key, "outputs": self.outputs()})
+            self.save_state(State(key, None, sources, self.outputs()))
 
     def toolchain_key(self) -> str:
         """What Cargo's fingerprints do not cover, or what leaves no build reusable."""
         versions = subprocess.run("rustc -vV; cc --version", shell=True, capture_output=True, check=False, cwd=self.checkout).stdout
-        return hashlib.sha256(versions + self.files.get(".cargo/config.toml", File(b"")).content).hexdigest()
+        links = b"".join(os.fsencode(name) + file.content for name, file in sorted(self.files.items()) if file.is_link)  # Cargo sees only their files' times
+        return hashlib.sha256(versions + links + self.files.get(".cargo/config.toml", File(b"")).content).hexdigest()
 
-    def copy_files(self) -> None:
+    def copy_files(self, times: dict[str, int]) -> None:
         directories = {str(parent) for name in self.files for parent in pathlib.PurePath(name).parents}
 
         def prune(directory: pathlib.Path) -> None:
@@ -153,9 +165,13 @@ class BuildTree:
             remove(self.root)
             self.root.mkdir()
         prune(self.root)
+        # Cargo does not watch for a second file of one module, which the compiler rejects.
+        ambiguous = {name for path in self.files if path.endswith("/mod.rs") and f"{path[:-7]}.rs" in self.files for name in (path, f"{path[:-7]}.rs")}
         for name, file in self.files.items():
-            if read_file(self.root / name) != file:
-                write_file(self.root / name, file)
+            path = self.root / name
+            # A file that was put back with its old time may be older than a build of other content.
+            if read_file(path) != file or times.get(name) not in (None, path.lstat().st_mtime_ns) or name in ambiguous:
+                write_file(path, file)
 
     def outputs(self) -> dict[str, list[int]]:
         """The size and modification time of each file in the target directory."""
@@ -167,20 +183,15 @@ class BuildTree:
                     found[path.removeprefix(f"{self.target}/")] = [status.st_size, status.st_mtime_ns]
         return found
 
-    def discard_untrusted_builds(self, key: str) -> None:
+    def discard_untrusted_builds(self, key: str, state: State) -> None:
         if not self.target.exists():
             return
-        try:
-            state = dict(json.loads(self.state.read_text()))
-            sealed = dict(state.get("outputs", {}))
-        except (OSError, ValueError, TypeError):
-            state, sealed = {}, {}
-        outputs = self.outputs()
+        sealed, outputs = state.outputs, self.outputs()
         (self.home / "lock").touch()
         now = (self.home / "lock").stat().st_mtime_ns  # the file system's clock, which Cargo compares
         reasons = {
-            "it is from another toolchain, Cargo configuration or candidate": state.get("key") != key,
-            "the machine stopped during a run": "outputs" not in state and state.get("boot") != boot_id(),
+            "it is not known to be from this toolchain, Cargo configuration and candidate": state.key != key,
+            "the machine stopped during a run": state.boot not in (None, boot_id()),
             "the clock has gone back": any(modified > now for name, (_, modified) in outputs.items() if "/.fingerprint/" in name),
             f"it exceeds {TARGET_BYTES_MAX // 10**9} GB": sum(size for size, _ in outputs.values()) > TARGET_BYTES_MAX,
         }
@@ -192,10 +203,17 @@ class BuildTree:
             print(f"discarding {path}, because {reason}", file=sys.stderr)
             remove(path)
 
-    def save_state(self, state: dict[str, object]) -> None:
+    def load_state(self) -> State:
+        try:
+            saved = State(**json.loads(self.state.read_text()))
+            return State(saved.key, saved.boot, dict(saved.sources), dict(saved.outputs))
+        except (OSError, ValueError, TypeError):
+            return State()
+
+    def save_state(self, state: State) -> None:
         remove(self.state)
         with self.state.open("w") as file:
-            json.dump(state, file)
+            file.write(json.dumps(asdict(state)))
             file.flush()
             os.fsync(file.fileno())
 

@@ -18,8 +18,9 @@ def run_cargo(tree: BuildTree, arguments: list[str]) -> int:
         # The same PATH as in the stages, because the first build runs the dependencies' build scripts.
         command = [str(tree.root / ".ci/minimal-path"), "cargo", *arguments]
         cargo = subprocess.Popen(command, cwd=tree.root, env=environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, pass_fds=[tree.lock])
-        for number in (signal.SIGINT, signal.SIGTERM):
-            signal.signal(number, lambda received, _: cargo.send_signal(received))
+        signal.signal(signal.SIGTERM, lambda *_: cargo.terminate())
+        # A terminal sends Ctrl-C to Cargo too, and a broker stops abruptly at a second signal.
+        signal.signal(signal.SIGINT, lambda *_: None if sys.stdin.isatty() else cargo.send_signal(signal.SIGINT))
         relays = [OutputRelay(tree, cargo.stdout, sys.stdout.buffer), OutputRelay(tree, cargo.stderr, sys.stderr.buffer)]
         status = cargo.wait()
         for relay in relays:

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import IO
 
-from runner.build_tree import BuildTree
+from runner.build_tree import BuildTree, write_file
 from runner.output import OutputRelay
 from runner.schedule import next_stage, that_fit, with_prerequisites
 from runner.stages import PROGRAM_BUILDS, Load, Stage
@@ -24,6 +24,8 @@ from runner.stages import PROGRAM_BUILDS, Load, Stage
 MERGE_LIMIT_SECONDS = 85 * 60
 # For one part of `all`. A compiler gets only the CPU time that tests leave.
 PART_LIMIT_SECONDS, COMPILER_LIMIT_SECONDS = 90 * 60, 9 * 3600
+# A broker on a nearly full disk blocks writes, so tests would fail or hang for an unrelated reason.
+FREE_GIB_MIN = 5
 
 
 @dataclass(frozen=True)
@@ -89,6 +91,11 @@ class Run:
 
     def start(self, stage: Stage) -> None:
         options, scratch = self.options, self.scratch_of(stage.name)
+        if (free := shutil.disk_usage(self.scratch).free >> 30) < FREE_GIB_MIN:
+            print(f"only {free} GiB are free in {self.scratch}, and a stage may need {FREE_GIB_MIN}")
+            self.failed.append("(the check for free disk space)")
+            self.stop()
+            return
         scratch.mkdir()
         if stage.name in PROGRAM_BUILDS and stage.target:
             self.tree.remove_programs(stage.target)
@@ -115,10 +122,11 @@ class Run:
         stage, elapsed, cpu = job.stage, time.monotonic() - job.started, usage.ru_utime + usage.ru_stime
         job.clean_up()
         output = "" if self.options.jobs == 1 else self.log_of(stage.name).read_text(errors="replace")
-        if changed := self.tree.changes():
+        if changed := self.changed_sources():
             output += f"the sources in {self.tree.root} changed during the stage: {' '.join(changed)}\n"
         passed = not status and not changed
-        self.observer.ended(stage, passed, elapsed, cpu)
+        if status or not (changed and self.running):  # or another stage may have changed them
+            self.observer.ended(stage, passed, elapsed, cpu)
         result = "ok" if passed else "FAILED"
         budget = None if self.options.full else stage.budget
         remark = "  (over budget)" if budget and cpu > budget else ""
@@ -132,6 +140,14 @@ class Run:
         if changed:  # no later stage would test the checkout's code
             self.stop()
         self.skip([other for other in self.waiting if not self.options.keep_going or stage in with_prerequisites([other])])
+
+    def changed_sources(self) -> list[str]:
+        """The cases that failed property tests have saved are kept with the logs, and change no result."""
+        changes = self.tree.changes()
+        for name, file in changes.items():
+            if file and "proptest-regressions" in name:
+                write_file(self.scratch / "regressions" / name, file)
+        return [name for name in changes if "proptest-regressions" not in name]
 
     def skip(self, stages: list[Stage]) -> None:
         for stage in stages:

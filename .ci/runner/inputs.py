@@ -131,4 +131,5 @@ class Inputs:
         return found | scripts | self.groups[SHIPPED] | self.groups[COMMON]
 
     def hash_of(self, stage: Stage, seed: int) -> str:
-        return digest(seed, stage.shard, self.outside_functions, self.commands(with_prerequisites([stage])), self.hash_of_files(self.paths(stage)))
+        commands = self.functions if stage.name in READ_EVERYTHING else self.commands(with_prerequisites([stage]))
+        return digest(seed, stage.shard, stage.load.name, self.outside_functions, commands, self.hash_of_files(self.paths(stage)))

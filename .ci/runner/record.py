@@ -7,6 +7,8 @@ import os
 import pathlib
 from dataclasses import dataclass, field
 
+from runner.stages import SETUP
+
 RECORD = ".ci/verified.json"
 
 
@@ -42,6 +44,8 @@ class Record:
     def status(self, part: str, inputs: str) -> Result:
         """A failure stands until the inputs change, because a test that passes only sometimes has a bug or has found one."""
         results = {attempt.result for attempt in self.of_part(part) if attempt.inputs == inputs}
+        if part in SETUP and Result.PASSED in results:
+            return Result.PASSED
         for result in (Result.FAILED, Result.PASSED, Result.INTERRUPTED):
             if result in results:
                 return result
@@ -51,9 +55,8 @@ class Record:
         results = [attempt.result for attempt in self.of_part(part) if attempt.result is not Result.INTERRUPTED]
         return results[-1:] == [Result.FAILED]
 
-    def durations(self, part: str) -> list[int]:
-        """Of its passes, because a failure may end early."""
-        return [attempt.seconds for attempt in self.of_part(part) if attempt.result is Result.PASSED]
+    def last_pass(self, part: str) -> Attempt | None:
+        return next((attempt for attempt in reversed(self.of_part(part)) if attempt.result is Result.PASSED), None)
 
     def save(self, path: pathlib.Path) -> None:
         """One line for each attempt keeps the history readable."""

@@ -151,7 +151,7 @@ ONLY_IN_ALL = (
     simulates("fresh-seeds", 8),
     compiles("simulation/raft-assertions", 18, target="variants"),
     compiles("mutants", 8, target="variants"),
-    Stage("tree-mutant", 2, needs=("tools", "mutants"), target="variants"),
+    Stage("tree-mutant", 2, needs=("tools",), after=("mutants",), target="variants"),
     compiles("packages/crates", 10, target="crates"),
     compiles("packages/instrumented", 26, target="dist"),
     Stage("packages/profile", 10, load=Load.EXCLUSIVE, needs=("build", "packages/instrumented"), target="release"),
@@ -167,5 +167,7 @@ GROUPS = {
     "compile": ("test-build", "build", "released-api", "generated", "clippy"),
 }
 PREREQUISITES = frozenset(name for stage in ALL for name in stage.needs)
+# They run no test, so a failure that a repetition cures was the machine's or the network's.
+SETUP = frozenset({"tools", *(name for name in PREREQUISITES if BY_NAME[name].load is Load.COMPILER)})
 # They make the programs that other stages run.
 PROGRAM_BUILDS = ("test-build", "build")

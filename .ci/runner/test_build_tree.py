@@ -24,6 +24,7 @@ class BuildTreeTest(ProjectTest):
             stage_s3='"$CARGO_TARGET_DIR/release/examples/extra"',
             stage_format='python3 "$ROOT/.ci/fails.py"',
             stage_features="echo changed >>Cargo.toml",
+            stage_unit="echo case >storage/lib.proptest-regressions; false",
             stage_python='git ls-files; git log --format=%H; echo "$SOURCE_COMMIT $OLD_BUILDS"; ls',
         )
         self.tree = self.cache / "trees/default/logd"
@@ -65,6 +66,27 @@ class BuildTreeTest(ProjectTest):
         output = self.ci("bad-input", "--keep-going", code=1)
         self.assertIn("file not found for module `word`", output)
         self.assertIn("skipped  bad-input", output)
+
+    def test_changes_that_cargo_does_not_watch_are_built(self):
+        for word in ("a", "b"):
+            self.write(f"storage/src/{word}.rs", f'pub const WORD: &str = "{word}";\n')
+        for word in ("a", "b"):
+            (self.checkout / WORD).unlink()
+            (self.checkout / WORD).symlink_to(f"{word}.rs")
+            self.expect(word)
+        (self.checkout / WORD).unlink()
+        self.set_word("one")
+        self.expect("one")
+        self.write("storage/src/word/mod.rs", "")
+        self.assertIn("E0761", self.ci("bad-input", code=1))
+
+    def test_a_source_that_is_restored_into_the_tree_with_its_old_time_is_built(self):
+        self.set_word("two")
+        self.expect("two")
+        self.set_word("one")
+        shutil.copy(self.checkout / WORD, self.tree / WORD)
+        os.utime(self.tree / WORD, (1000, 1000))
+        self.expect("one")
 
     def start_held_build(self):
         """Returns the runner, the compiler that has just built the word `two`, and the variables that later runs need to reuse the build."""
@@ -164,6 +186,12 @@ class BuildTreeTest(ProjectTest):
     def test_a_stage_that_changes_the_sources_fails(self):
         self.assertIn("changed during the stage: Cargo.toml", self.ci("features", code=1))
         self.assertNotIn("changed", (self.checkout / "Cargo.toml").read_text())
+
+    def test_the_case_of_a_failed_property_test_is_kept_and_fails_no_other_stage(self):
+        output = self.ci("--keep-going", "--jobs", "1", "unit", "bad-input", code=1)
+        self.assertIn("the program says one", output)
+        self.assertIn(" in: unit;", output)
+        self.assertEqual([path.read_text() for path in self.home.glob("logd-ci.*/regressions/storage/lib.proptest-regressions")], ["case\n"])
 
     def test_the_checkout_gets_what_cargo_generates(self):
         self.write("broker/src/main.rs", 'fn main() { std::fs::write("generated.txt", storage::WORD).unwrap(); }\n')

@@ -65,7 +65,7 @@ class InputsTest(unittest.TestCase):
 
     def test_a_changed_command_voids_only_the_stages_that_run_it(self):
         script = self.files[".ci/run"].content
-        self.assertEqual(self.voided_by({".ci/run": File(script.replace(b"--minutes 20", b"--minutes 5"))}), {"soak"})
+        self.assertEqual(self.voided_by({".ci/run": File(script.replace(b"soak/main.py", b"soak/main.py --new"))}), {"soak", *READ_EVERYTHING})
         self.assertEqual(len(self.voided_by({".ci/run": File(script.replace(b"CARGO_INCREMENTAL=0", b"CARGO_INCREMENTAL=1"))})), len(ALL))
 
     def test_the_record_is_no_input_and_the_seed_is_one(self):

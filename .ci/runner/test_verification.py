@@ -63,13 +63,14 @@ class VerificationTest(ProjectTest):
         self.assertIn(f"seed {seed} ", output)
         self.assert_status(0, "passed", "passed")
 
-    def test_a_part_whose_build_fails_does_not_run_and_a_later_build_does_not_clear_the_failure(self):
+    def test_a_part_whose_build_fails_does_not_run_until_the_build_passes(self):
         (self.home / "broken").touch()
         self.resume("--keep-going", *PARTS, code=1)
         self.assert_status(3, "not run", "not run")
+        self.assertRegex(self.ci("all", "--status", code=1), r"(?m)^failed .* build$")
         (self.home / "broken").unlink()
         self.resume(*PARTS)
-        self.assertRegex(self.ci("all", "--status", code=1), r"(?m)^failed .* build$")
+        self.assertRegex(self.ci("all", "--status", code=3), r"(?m)^passed .* build$")
 
     def test_a_stopped_or_killed_part_has_not_passed_and_runs_again(self):
         (self.home / "hold").touch()
@@ -101,9 +102,17 @@ class VerificationTest(ProjectTest):
         self.assertNotIn("found-output", self.resume(*PARTS)[1])
 
     def test_only_parts_that_fit_with_their_builds_start(self):
-        self.assertEqual(self.resume("--minutes", "10", "format", "soak", "haproxy", code=3)[0], ["format"])
+        self.assertCountEqual(self.resume("--minutes", "10", "format", "soak", "haproxy", code=3)[0], ["format", "tools"])
+        self.assertIn("No part fits", self.resume("--minutes", "10", "soak", code=3)[1])
         self.resume("flink")
         self.assertCountEqual(self.resume("--minutes", "10", "soak", "haproxy", code=3)[0], ["tools", "build", "haproxy"])
+
+    def test_builds_that_were_lost_with_the_cache_are_made_again_before_their_part_fits(self):
+        self.resume("packages/optimized")
+        shutil.rmtree(self.cache)
+        self.assertIn("packages/instrumented", self.resume("--minutes", "27", "packages/static", code=3)[0])
+        self.resume("--minutes", "35", "packages/static", code=3)
+        self.resume("--minutes", "35", "packages/static")
 
     def test_a_damaged_record_is_an_error(self):
         self.write(RECORD, '{"seed": 1, "sources": "", "candidate": "", "attempts": [{"result": "fine"}]}')

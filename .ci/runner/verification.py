@@ -4,6 +4,7 @@ import collections
 import contextlib
 import dataclasses
 import datetime
+import math
 import pathlib
 import secrets
 import sys
@@ -15,7 +16,7 @@ from runner.execution import Observer, Options, Run
 from runner.inputs import Inputs
 from runner.record import RECORD, Attempt, Record, Result
 from runner.schedule import estimate, that_fit, with_prerequisites
-from runner.stages import ALL, PREREQUISITES, Load, Stage
+from runner.stages import ALL, PREREQUISITES, SETUP, Load, Stage
 
 UNFINISHED = 3
 # To find that nothing needs to be built again.
@@ -32,13 +33,15 @@ class Round:
         return self.record.status(part.name, self.hashes[part.name])
 
     def expected_seconds(self, part: Stage) -> float:
-        """The last duration of a build may be that of reusing it."""
-        last = self.record.durations(part.name)[-1:]
-        return last[0] if last and part.load is not Load.COMPILER and part.name not in PREREQUISITES else max([part.minutes * 60, *last])
+        """A build's last pass may have reused everything, and a compiler's may have waited for the two cores."""
+        planned, last = part.minutes * 60, self.record.last_pass(part.name)
+        if last and part.load is Load.COMPILER:
+            return max(planned, last.cpu_seconds / 2)
+        return last.seconds if last and part.name not in PREREQUISITES else planned
 
     def due(self, parts: Sequence[Stage]) -> list[Stage]:
         """Earlier failures go first, because they are the likeliest to need another round. Short parts follow."""
-        due = [part for part in parts if self.status(part) not in (Result.PASSED, Result.FAILED)]
+        due = [part for part in parts if self.status(part) is not Result.PASSED and (self.status(part) is not Result.FAILED or part.name in SETUP)]
         return sorted(due, key=lambda part: (not self.record.failed_last(part.name), self.expected_seconds(part)))
 
     def summarize(self, parts: Sequence[Stage], jobs: int) -> int:
@@ -46,7 +49,7 @@ class Round:
         counts = collections.Counter(map(self.status, parts))
         print(f"Of {len(parts)} parts: {', '.join(f'{counts[result]} {result}' for result in Result if counts[result])}.")
         if failed := [part.name for part in parts if self.status(part) is Result.FAILED]:
-            print(f"These stay failed until their code or test changes: {' '.join(failed)}")
+            print(f"A failed test stays failed until its code or the test changes. These have failed: {' '.join(failed)}")
         if due := with_prerequisites(self.due(parts)):
             minutes = estimate(due, {part.name: self.expected_seconds(part) for part in due}, jobs) / 60
             print(f"The others need about {minutes:.0f} minutes with their builds: .ci/run all --resume")
@@ -103,8 +106,12 @@ def resume(checkout: pathlib.Path, parts: Sequence[Stage], options: Options, giv
         with tree.synchronized(generation=inputs.sources):
             recorder, due = Recorder(current, tree), current.due(parts)
             expected = {part.name: REUSE_SECONDS if recorder.built_marker(part).exists() else current.expected_seconds(part) for part in ALL}
-            # A build that is due goes ahead even if the parts that need it have to wait for the next run.
-            stages = with_prerequisites(that_fit(due, expected, seconds_max))
+            # A missing build goes ahead even if the parts that need it have to wait for the next run.
+            missing = [part for part in with_prerequisites(due) if part in due or not recorder.built_marker(part).exists()]
+            stages = with_prerequisites(that_fit(missing, expected, seconds_max))
+            if due and not stages:
+                shortest = min(sum(expected[needed.name] for needed in with_prerequisites([part])) for part in missing)
+                print(f"No part fits: the shortest needs --minutes {math.ceil(shortest / 60) + 1}.")
             run = Run(tree, tree.environment(saved.candidate), stages, dataclasses.replace(options, seed=saved.seed), recorder, seconds_max, expected)
             run.execute()
             run.report("No part failed")
