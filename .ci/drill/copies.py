@@ -4,7 +4,7 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from drill.applications import TOPICS, Application
+from drill.applications import Application
 from drill.deployment import Deployment, Node
 from drill.figures import Copy, Receiver
 from drill.records import RECORD_BYTES
@@ -15,7 +15,7 @@ IN_FLIGHT_ENTRIES = 10  # less than half a second of a partition's traffic
 
 
 def partitions(cluster: Deployment) -> dict[Partition, Any]:
-    return {(state["topic"], state["partition"]): state for state in cluster.query("partition list")["partitions"] if state["topic"] in TOPICS}
+    return {(state["topic"], state["partition"]): state for state in cluster.query("partition list")["partitions"] if state["topic"] in cluster.setup.topics}
 
 
 def first_stored_offset(node: Node, topic_id: str, index: int) -> int:
@@ -43,7 +43,7 @@ class CopyMeter:
     def __init__(self, cluster: Deployment, applications: Sequence[Application], returning: dict[Node, dict[Partition, int]] | None = None) -> None:
         self.cluster, self.applications, self.returning = cluster, applications, returning or {}
         self.before = partitions(cluster)
-        self.topic_ids = {topic: cluster.query(f"topic describe {topic}")[0]["id"] for topic in TOPICS}
+        self.topic_ids = {topic: cluster.query(f"topic describe {topic}")[0]["id"] for topic in cluster.setup.topics}
         self.inbound = {node: 0 if node in self.returning else node.inbound_bytes() for node in cluster.nodes}
         self.start_clock()
 

@@ -35,6 +35,7 @@ class Setup:
     bandwidth: int  # of each disk, in bytes per second
     deadline: int  # of each operation, in seconds
     settings: dict[str, str]
+    topics: list[str]  # the names of the libraries
     pki: Pki | None = None  # of a secured cluster
 
 

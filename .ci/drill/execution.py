@@ -6,7 +6,7 @@ import subprocess
 import time
 from collections.abc import Iterator, Sequence
 
-from drill.applications import TOPICS, Application
+from drill.applications import Application
 from drill.copies import partitions
 from drill.deployment import RACKS, Deployment, Setup
 from drill.figures import Baseline, StepResult, describe_baseline, describe_step, p99, table
@@ -17,8 +17,6 @@ from harness.broker import Cluster
 from harness.report import DEADLINE, until
 
 REPLICAS = 3
-# What a record of each application adds to the average broker.
-BYTES_PER_BROKER = RECORD_BYTES * len(TOPICS) * REPLICAS / len(RACKS)
 # The WAL, partly trimmed segments and the file system take the rest of half a disk.
 RETAINED_FRACTION = 0.33
 # This is a constant, so that all builds get the same load. The report has the measured value.
@@ -38,8 +36,10 @@ class Drill:
     def __init__(self, setup: Setup) -> None:
         self.setup, self.cluster = setup, Deployment(setup)
         self.applications: list[Application] = []
-        self.rate = setup.bandwidth / 3 / NOMINAL_AMPLIFICATION / BYTES_PER_BROKER
-        self.retained = int(setup.disk_bytes * RETAINED_FRACTION / BYTES_PER_BROKER)
+        # What a record of each application adds to the average broker.
+        self.bytes_per_broker = RECORD_BYTES * len(setup.topics) * REPLICAS / len(RACKS)
+        self.rate = setup.bandwidth / 3 / NOMINAL_AMPLIFICATION / self.bytes_per_broker
+        self.retained = int(setup.disk_bytes * RETAINED_FRACTION / self.bytes_per_broker)
 
     def run(self, names: Sequence[str]) -> tuple[bool, str]:
         """Returns whether the build has passed, and its report."""
@@ -55,12 +55,12 @@ class Drill:
                     steps[-1].name = f"{name} {len(steps)}"
                 print(describe_step(steps[-1], baseline))
             self.set_rate(0)
-            time.sleep(1)  # each pacer may have scheduled another record
+            time.sleep(1)  # each writer may have scheduled another record
             with recording(errors):
                 self.wait_delivered(DEADLINE)
         finally:
             for application in self.applications:
-                application.kill()
+                application.writer.close()
             self.cluster.destroy()
         self.write_timeline()
         errors += self.verify(steps) + Cluster(brokers=[node.broker for node in self.cluster.nodes + self.cluster.removed]).panics()
@@ -71,14 +71,16 @@ class Drill:
 
     def prepare(self) -> None:
         self.cluster.create()
-        for topic in TOPICS:
+        for topic in self.setup.topics:
             self.cluster.logctl(f"topic create {topic} -p {PARTITIONS} -r {REPLICAS}")
             if self.setup.pki:
                 self.cluster.logctl(f"acl allow User:CN={APPLICATION} --produce {topic} --consume {topic} --group {topic}")
         # The baseline's traffic adds the rest.
         preload = max(PARTITIONS, self.retained - int(self.rate * (WARM_UP_SECONDS + BASELINE_SECONDS)))
-        for topic in TOPICS:
-            self.applications.append(Application(self.setup, self.cluster.bootstrap, topic, preload))
+        for topic in self.setup.topics:
+            self.applications.append(Application(self.setup, self.cluster.bootstrap, topic))
+        for application in self.applications:
+            application.preload(preload)
         self.wait_delivered(5 * DEADLINE)
         self.cluster.wait_healthy()
         for node in self.cluster.nodes:
@@ -96,7 +98,7 @@ class Drill:
         end = time.monotonic()
         write_rate = (written() - before) / (end - start)
         self.wait_delivered(DEADLINE)
-        return Baseline(self.setup.bandwidth, write_rate / self.setup.bandwidth, write_rate / (self.rate * BYTES_PER_BROKER),
+        return Baseline(self.setup.bandwidth, write_rate / self.setup.bandwidth, write_rate / (self.rate * self.bytes_per_broker),
                         p99(self.latencies(start, end)), self.hang_leader())
 
     def hang_leader(self) -> float:
@@ -105,7 +107,7 @@ class Drill:
         observer, *_, hung = sorted(self.cluster.nodes, key=lambda node: led[node.id])
 
         def is_deposed() -> bool:
-            topics = observer.broker.metadata(TOPICS)["topics"].values()
+            topics = observer.broker.metadata(self.setup.topics)["topics"].values()
             return all(state["leader"] not in (hung.id, -1) for topic in topics for state in topic["partitions"])
 
         start = time.monotonic()
@@ -177,14 +179,14 @@ class Drill:
     def write_timeline(self) -> None:
         due, to_utc = self.applications[0].history.due, time.time() - time.monotonic()
         with open(self.setup.scratch / "waits.tsv", "w") as file:
-            print("UTC", *TOPICS, sep="\t", file=file)
+            print("UTC", *self.setup.topics, sep="\t", file=file)
             for second in range(int(due[0] + to_utc), int(due[-1] + to_utc)):
                 waits = (application.history.latencies(second - to_utc, second + 1 - to_utc, due[-1]) for application in self.applications)
                 print(time.strftime("%H:%M:%S", time.gmtime(second)), *(round(max(each, default=0) * 1000) for each in waits), sep="\t", file=file)
 
     def set_rate(self, rate: float) -> None:
         for application in self.applications:
-            application.rate = rate
+            application.writer.rate = rate
 
     def wait_delivered(self, seconds: float) -> None:
         for application in self.applications:

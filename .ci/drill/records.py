@@ -1,33 +1,31 @@
 """The applications' numbered records, and what became of each. Pure."""
 
+import base64
 import bisect
 import random
 from dataclasses import dataclass, field
 
+from harness.continuous.client import Deliveries
+
 PARTITIONS = 6
 RECORD_BYTES = 16_000  # large, because the CPU time depends on the number of records
-PATTERN = random.Random(0).randbytes(2 * RECORD_BYTES)
+PATTERN = base64.b64encode(random.Random(0).randbytes(2 * RECORD_BYTES)).decode()
 CORRUPT = -1
 
 
-def value_of(number: int) -> bytes:
+def value_of(number: int) -> str:
     start = number % RECORD_BYTES
-    return number.to_bytes(8) + PATTERN[start:start + RECORD_BYTES - 8]
+    return f"{number:08}{PATTERN[start:start + RECORD_BYTES - 8]}"
 
 
-def number_of(value: bytes) -> int:
-    number = int.from_bytes(value[:8])
-    return number if value == value_of(number) else CORRUPT
+def number_of(value: str) -> int:
+    return int(value[:8]) if value[:8].isdecimal() and value == value_of(int(value[:8])) else CORRUPT
 
 
 @dataclass
-class History:
-    """One topic. Record N goes to partition N % PARTITIONS. Times are those of the monotonic clock."""
+class History(Deliveries):
+    """One topic. Record N goes to partition N % PARTITIONS."""
 
-    due: list[float] = field(default_factory=list)
-    completed: dict[int, float] = field(default_factory=dict)
-    offsets: dict[int, int] = field(default_factory=dict)
-    failures: dict[int, str] = field(default_factory=dict)
     consumed: set[tuple[int, int, int]] = field(default_factory=set)  # number, partition, offset
     missing_from_copy: set[int] = field(default_factory=set)
 

@@ -15,8 +15,6 @@ class Pki:
         self.operator, self.application = directory / OPERATOR, directory / APPLICATION
         self.logctl.output("ca", "init", directory)
         self.logctl.output("ca", "issue", directory, "--user", OPERATOR, APPLICATION)
-        # Java reads a key and its certificate from one file.
-        (self.application / "keystore.pem").write_text("".join((self.application / name).read_text() for name in ("tls.key", "tls.crt")))
 
     def broker_settings(self, name: str) -> dict[str, str]:
         """Issues the broker's certificate."""
@@ -31,6 +29,6 @@ class Pki:
         return context
 
 
-def librdkafka_settings(holder: pathlib.Path | str) -> dict[str, str]:
+def client_settings(holder: pathlib.Path) -> dict[str, str]:
     return {"security.protocol": "SSL", "ssl.ca.location": f"{holder}/ca.crt",
             "ssl.certificate.location": f"{holder}/tls.crt", "ssl.key.location": f"{holder}/tls.key"}

@@ -4,9 +4,10 @@ import contextlib
 import pathlib
 from collections.abc import Iterator
 
-from events.libraries import KAFKA, tools
+from events.libraries import KAFKA
 from harness import driver
 from harness.broker import Cluster, Kafka
+from harness.continuous.libraries import tools
 from harness.java import JAVA
 from harness.ports import HOST
 

@@ -1,20 +1,20 @@
 """The client processes of one event, the records that they are told to send, and what they report."""
 
 import contextlib
+import functools
 import itertools
-import os
 import pathlib
 import random
-import subprocess
 import threading
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from events.libraries import TRANSACTIONS, WIDE, Library, command
+from events.libraries import TRANSACTIONS, WIDE, Library
 from events.verdict import Sent
 from harness.background import Background
-from harness.driver import CI
+from harness.continuous.client import Client, Record
+from harness.continuous.libraries import LIBRARIES
 from harness.report import DEADLINE, until
 
 ROUND_SECONDS = 2.0
@@ -64,71 +64,29 @@ class Stream:
         is_reading = self.consumer_ready and not self.consumer_stopped
         return answered and (not is_reading or all(record.read_at for record in records if record.acked_at is not None))
 
-    def on_report(self, what: str, name: str, detail: str) -> None:
-        value, _, error = detail.partition(" ")
+    def on_report(self, name: str, what: str, detail: str) -> None:
         now = time.monotonic()
-        match what:
-            case "read" if value == MARKER:
+        match what, *detail.split(" ", 2):
+            case "read", _, _, value if value == MARKER:
                 self.consumer_ready = True
-            case "read":
+            case "read", _, _, value:
                 self.records[value].read_at.append(now)
-            case "acked":
-                self.records[value].acked_at = now
-            case "failed":
-                self.records[value].failed_at = now
-                self.note(f"failed: {error}")
-            case "stopped" | "error":
-                self.note(f"{'consumer' if name == self.group else 'producer'} {what}: {detail}")
+            case "acked", number, _:
+                list(self.records.values())[int(number)].acked_at = now
+            case "failed", number, *error:
+                list(self.records.values())[int(number)].failed_at = now
+                self.note(f"failed: {' '.join(error)}", 10)
+            case "stopped" | "error", *_:
+                self.note(f"{'consumer' if name == self.group else 'producer'} {what}: {detail}", 5 if what == "error" else 10)
                 self.consumer_stopped |= what == "stopped" and name == self.group
                 for producer in self.producers:
                     producer.stopped |= what == "stopped" and name == producer.name
             case _:
                 raise AssertionError(f"unknown report: {what} {name} {detail}")
 
-    def note(self, error: str) -> None:
-        if len(self.errors) < 5 and error[:300] not in self.errors:
+    def note(self, error: str, limit: int) -> None:
+        if len(self.errors) < limit and error[:300] not in self.errors:
             self.errors.append(error[:300])
-
-
-class ClientProcess(Background):
-    """Speaks the protocol of clients/protocol.py. `NAME.log` gets the process's own output, and `NAME.trace` all messages."""
-
-    def __init__(self, library: Library, streams: Sequence[Stream], bootstrap: str, logs: pathlib.Path) -> None:
-        super().__init__()
-        self.streams = {name: stream for stream in streams for name in (stream.group, *(producer.name for producer in stream.producers))}
-        self.trace = open(logs / f"{library.name}.trace", "w", buffering=1)
-        self.lock = threading.Lock()
-        with open(logs / f"{library.name}.log", "w") as log:
-            self.process = subprocess.Popen([*command(library.name), bootstrap], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True,
-                                            env=os.environ | {"PYTHONPATH": str(CI)})
-        self.start()
-
-    def log(self, line: str) -> None:
-        with self.lock:
-            print(f"{time.time():.3f} {line[:500]}", file=self.trace)
-
-    def tell(self, *words: str) -> None:
-        assert self.process.stdin
-        self.log(" ".join(words))
-        with contextlib.suppress(BrokenPipeError):  # `work` reports the end of the process.
-            os.write(self.process.stdin.fileno(), f"{' '.join(words)}\n".encode())
-
-    def work(self) -> None:
-        for line in self.process.stdout or ():
-            if line.endswith("\n"):
-                self.log(line.strip())
-                what, name, detail = line[:-1].split(" ", 2)
-                self.streams[name].on_report(what, name, detail)
-        if not self.stopping.is_set():
-            for name, stream in self.streams.items():
-                stream.on_report("stopped", name, f"the process ended with status {self.process.wait()}")
-
-    def close(self) -> None:
-        self.stopping.set()
-        self.process.kill()
-        self.process.wait()
-        self.stop()
-        self.trace.close()
 
 
 class Traffic(Background):
@@ -140,20 +98,23 @@ class Traffic(Background):
     def __init__(self, streams: Sequence[Stream], idle_topic: str, bootstrap: str, logs: pathlib.Path) -> None:
         super().__init__()
         self.streams = streams
-        self.clients = {library: ClientProcess(library, [stream for stream in streams if stream.library == library], bootstrap, logs)
+        self.clients = {library: Client(LIBRARIES[library.name], bootstrap, logs / library.name)
                         for library in dict.fromkeys(stream.library for stream in streams)}
         self.is_timed = False
         self.turns = sorted(((stream, producer) for stream in streams for producer in stream.producers), key=lambda turn: turn[0].workload == TRANSACTIONS)
         self.turn = 0
         self.sending = threading.Lock()
         for stream in streams:
-            self.clients[stream.library].tell("committed" if stream.workload == TRANSACTIONS else "consumer", stream.group, f"{stream.topic},{idle_topic}")
+            self.open(stream, "committed" if stream.workload == TRANSACTIONS else "consumer", stream.group, f"{stream.topic},{idle_topic}")
         self.start()
+
+    def open(self, stream: Stream, command: str, name: str, topics: str) -> None:
+        self.clients[stream.library].open(command, name, topics, functools.partial(stream.on_report, name))
 
     def open_producers(self, streams: Sequence[Stream]) -> None:
         for stream in streams:
             for producer in stream.producers:
-                self.clients[stream.library].tell("transactional" if stream.workload == TRANSACTIONS else "producer", producer.name, stream.topic)
+                self.open(stream, "transactional" if stream.workload == TRANSACTIONS else "producer", producer.name, stream.topic)
 
     def resume(self, streams: Iterable[Stream]) -> None:
         """Begins a round, so that a client sends at the same time after the event in every run."""
@@ -188,15 +149,15 @@ class Traffic(Background):
     def send(self, stream: Stream, producer: Producer) -> None:
         size, count = producer.next_size, 1 if producer.next_size else producer.next_count or stream.library.records_per_send
         producer.next_size, producer.next_count, producer.last_send = 0, 0, []
-        words = []
+        records = []
         for keyed in itertools.islice(itertools.cycle(producer.keyed), count):
             number = len(stream.records)
             # The padding is random, because some clients compress by default.
             value = f"{number}.{random.Random(number).randbytes(size // 2).hex()}"
             stream.records[value] = Sent(value, time.monotonic(), self.is_timed, is_too_large=size > MAX_MESSAGE_BYTES)
             producer.last_send.append(stream.records[value])
-            words.append(f"{number % KEYS if keyed else ''}={value}")
-        self.clients[stream.library].tell("send", producer.name, *words)
+            records.append((number, Record(value, str(number % KEYS) if keyed else "")))
+        self.clients[stream.library].send(producer.name, records)
 
     def close(self) -> None:
         with contextlib.ExitStack() as closing:

@@ -9,9 +9,10 @@ from collections.abc import Callable, Iterable, Sequence
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 
 from events.admin import GROUP, TRANSACTION, Admin, Assignment
-from events.libraries import PLAIN, TRANSACTIONS, WIDE, Library, command
+from events.libraries import PLAIN, TRANSACTIONS, WIDE, Library
 from events.traffic import MARKER, MAX_MESSAGE_BYTES, Producer, Stream, Traffic
 from events.verdict import Cell, judge
+from harness.continuous.libraries import LIBRARIES
 from harness.report import DEADLINE, until
 
 EXPIRATION, SHORT_EXPIRATION_MS, DEFAULT_EXPIRATION_MS = "producer.id.expiration.ms", 1000, 86_400_000
@@ -33,7 +34,7 @@ class Trial:
         self.admin, self.timeout = admin, timeout
         self.prefix = uuid.uuid4().hex[:6]
         for library in libraries:
-            command(library.name)
+            LIBRARIES[library.name].command()  # installs it
         for kind in (GROUP, TRANSACTION):
             admin.coordinator(kind, self.prefix)  # creates the internal topic
         admin.elect_preferred_leaders()

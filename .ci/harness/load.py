@@ -11,7 +11,7 @@ from harness.report import DEADLINE, until
 from harness.wire import Connection, batch, values_in
 
 
-class Writer(Background):
+class RawProducer(Background):
     def __init__(self, broker, topic, partition, size=100):
         super().__init__()
         self.broker, self.topic, self.partition, self.size = broker, topic, partition, size
@@ -39,7 +39,7 @@ class Writer(Background):
 
 
 class Load:
-    def __init__(self, broker, topics, partitions, size=100, writer=Writer):
+    def __init__(self, broker, topics, partitions, size=100, writer=RawProducer):
         with Connection(broker.port) as c:
             for topic in topics:
                 code = c.create_topic(topic, partitions)

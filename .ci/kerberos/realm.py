@@ -1,5 +1,6 @@
 """A realm of MIT Kerberos on loopback, and the settings of brokers in it. Nothing is looked up in DNS."""
 
+import dataclasses
 import pathlib
 import secrets
 import subprocess
@@ -8,6 +9,7 @@ from collections.abc import Sequence
 from typing import Self
 
 from harness import driver
+from harness.continuous.libraries import GSSAPI, LIBRARIES, with_mechanism
 from harness.ports import HOST, free_port, is_free
 from harness.process import Process, clean_environment
 from harness.report import DEADLINE, until
@@ -15,6 +17,10 @@ from harness.report import DEADLINE, until
 REALM, SERVICE = "SHOP.TEST", "kafka/localhost"
 AES = ["aes256-cts-hmac-sha1-96", "aes128-cts-hmac-sha1-96", "aes128-cts-hmac-sha256-128", "aes256-cts-hmac-sha384-192"]
 WEAK = ["rc4-hmac", "des3-cbc-sha1"]
+CLIENTS = {library.name: library for library in with_mechanism(GSSAPI)} | {
+    "kcat": dataclasses.replace(LIBRARIES["kcat"], settings={"one.run": "true"}),
+    "sarama-v0": dataclasses.replace(LIBRARIES["sarama"], name="sarama-v0", settings={"sasl.handshake.version": 0}),
+}
 
 
 def shifted_clock(offset: str) -> dict[str, str]:
@@ -28,7 +34,7 @@ class Realm(Process):
     def __init__(self, scratch: pathlib.Path) -> None:
         self.home = pathlib.Path(tempfile.mkdtemp(prefix="kdc-", dir=scratch))
         super().__init__("the KDC", self.home / "kdc.log")
-        self.mit, self.port = driver.install("kerberos", "mit") / "usr", free_port()
+        self.mit, self.port = driver.install("kerberos") / "usr", free_port()
         self.libraries = next(self.mit.glob("lib/*-linux-*"))
         self.clock: dict[str, str] = {}
         self.config = self.home / "krb5.conf"
@@ -109,6 +115,17 @@ class Realm(Process):
         cache = f"FILE:{self.home}/cache-{secrets.token_hex(6)}"
         self.run("bin/kinit", "-c", cache, "-k", "-t", self.keytab(principal), principal)
         return self.environment() | {"KRB5CCNAME": cache}
+
+    def login(self, principal: str, service: str = "kafka") -> dict[str, str]:
+        """A client's settings. It also needs the environment of `kinit`."""
+        return {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "GSSAPI", "sasl.kerberos.service.name": service, "broker.address.family": "v4",
+                "sasl.kerberos.principal": f"{principal}@{REALM}", "sasl.kerberos.keytab": str(self.keytab(principal)), "sasl.kerberos.kinit.cmd": "true"}
+
+    def kcat(self, principal: str, bootstrap: str, *arguments: str, lines: str = "") -> str:
+        command = ["kcat", "-b", bootstrap, *(f"-X{name}={value}" for name, value in self.login(principal).items()), *arguments]
+        done = subprocess.run(command, env=self.kinit(principal), input=lines, capture_output=True, text=True, timeout=2 * DEADLINE, check=False)
+        assert done.returncode == 0, done.stderr[-3000:]
+        return done.stdout
 
     def jaas(self, principal: str) -> str:
         return (f'com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true keyTab="{self.keytab(principal)}" '

@@ -2,13 +2,13 @@
 
 from harness.broker import Cluster
 from harness.closed import Authority
+from harness.continuous.client import Client, Record, Writer
 from harness.ports import HOST, free_port
 from kerberos.brokers import Logd
-from kerberos.producers import finish, kerberos_producer
-from kerberos.realm import SERVICE, Realm
+from kerberos.realm import CLIENTS, SERVICE, Realm
 from migration.clusters import ClusterClient, wait_equal
 
-CLIENTS, TOPIC = ["java", "librdkafka", "franz-go", "sarama", "sarama-v0"], "orders"
+TOPIC, PHASES = "orders", ["start", "failover", "restart"]
 
 
 def start_cluster(options, cleanup, realm, authority):
@@ -40,20 +40,19 @@ def test_running_producers_log_in_over_tls_after_a_failover_and_a_restart(option
     observer.create(TOPIC)
     leader = next(broker for broker in cluster.brokers if broker.port == observer.leaders(TOPIC)[0])
     bootstrap = next(broker for broker in cluster.brokers if broker is not leader).sasl_bootstrap
-    producers, sent = {}, set()
-    for client in CLIENTS:
-        producers[client] = kerberos_producer(client, options.tools, realm, "app", TOPIC, ca=authority.folder / "ca.crt").start(bootstrap)
-        cleanup.callback(producers[client].kill)
+    settings = realm.login("app") | {"security.protocol": "SASL_SSL", "ssl.ca.location": authority.folder / "ca.crt", "retries": 1000}
+    writers, sent = {}, set()
+    for name, library in CLIENTS.items():
+        client = Client(library, bootstrap, options.scratch / name, settings, realm.kinit("app"))
+        cleanup.callback(client.close)
+        writers[name] = Writer(client, TOPIC, lambda number, name=name: Record(f"{name}-{PHASES[number]}"))
 
     def send(phase):
-        for client, process in producers.items():
-            sent.add(f"{client}-{phase}")
-            print(f"{client}-{phase}", file=process.stdin)
-        # kcat reads whole blocks, and skips empty lines.
-        producers["librdkafka"].stdin.write("\n" * 4096)
+        for name, writer in writers.items():
+            sent.add(f"{name}-{phase}")
+            writer.write()
 
     def wait_stored():
-        # librdkafka and sarama are not idempotent by default, so a record can be stored twice.
         wait_equal("the records", lambda: {record.value().decode() for record in observer.read(TOPIC)}, sent)
 
     send("start")
@@ -65,6 +64,6 @@ def test_running_producers_log_in_over_tls_after_a_failover_and_a_restart(option
     send("restart")
     cluster.start()
     wait_stored()
-    for process in producers.values():
-        finish(process)
+    for writer in writers.values():
+        writer.stop()
     assert not [line for broker in cluster.brokers for line in broker.audit_file.read_text().splitlines() if "not let in" in line]

@@ -7,13 +7,13 @@ import time
 
 import pytest
 
+from harness.continuous.client import Client, Record, Writer
 from harness.driver import CI, ROOT
 from harness.java import JAVA
 from harness.report import DEADLINE, until
 from kerberos.brokers import Logd
 from kerberos.gss_client import LoginFailed, SaslConnection
-from kerberos.producers import finish, kcat_with_ticket, kerberos_producer
-from kerberos.realm import AES, REALM, SERVICE, WEAK, Realm, shifted_clock
+from kerberos.realm import AES, CLIENTS, REALM, SERVICE, WEAK, Realm, shifted_clock
 from migration.clusters import ClusterClient, wait_equal
 
 CLIENT = "App/web-1"
@@ -44,6 +44,15 @@ def broker(options, realm):
     logd.kill()
 
 
+@pytest.fixture
+def start_writer(realm, broker, cleanup, tmp_path):
+    def start(client, topic, service="kafka"):
+        process = Client(CLIENTS[client], broker.sasl_bootstrap, tmp_path / client, realm.login(CLIENT, service), realm.kinit(CLIENT))
+        cleanup.callback(process.close)
+        return Writer(process, topic, lambda number: Record(str(number)))
+    return start
+
+
 def log_in(broker, environment, service=SERVICE, *flags):
     command = [sys.executable, "-m", "kerberos.gss_client", str(broker.sasl_port), service, *flags]
     return json.loads(subprocess.check_output(command, env=environment, timeout=DEADLINE))
@@ -66,11 +75,13 @@ def test_the_table_of_names_is_kafkas(options):
 
 
 @pytest.mark.parametrize("encryption", AES)
-@pytest.mark.parametrize("client", ["java", "librdkafka", "franz-go", "sarama", "sarama-v0"])
-def test_a_stock_client_produces(options, realm, broker, client, encryption):
+@pytest.mark.parametrize("client", CLIENTS)
+def test_a_stock_client_produces(start_writer, broker, client, encryption):
     cluster, topic = ClusterClient(broker), f"{client}-{encryption}"
     cluster.create(topic)
-    kerberos_producer(client, options.tools, realm, CLIENT, topic, service=encryption).run(broker.sasl_bootstrap, "1\n2\n")
+    writer = start_writer(client, topic, service=encryption)
+    writer.write(2)
+    writer.stop()
     assert cluster.offsets(topic) == [2]
 
 
@@ -79,24 +90,24 @@ def test_each_framing_works_with_and_without_mutual_authentication(realm, broker
     assert log_in(broker, realm.kinit(CLIENT), SERVICE, *flags)["error"] is None
 
 
-def test_clients_renew_their_sessions(options, realm, broker, cleanup):
+def test_clients_renew_their_sessions(start_writer, broker):
     cluster = ClusterClient(broker)
     cluster.create("sessions")
-    running = [kerberos_producer(client, options.tools, realm, CLIENT, "sessions").start(broker.sasl_bootstrap) for client in ("java", "franz-go", "sarama")]
-    for process in running:
-        cleanup.callback(process.kill)
-        process.stdin.write("1\n")
+    writers = [start_writer(client, "sessions") for client in ("java", "franz-go", "sarama")]
+    for writer in writers:
+        writer.write()
     wait_equal("the end offset", lambda: cluster.offsets("sessions"), [3])
     time.sleep(PROPERTIES["connections.max.reauth.ms"] / 1000)
-    for process in running:
-        finish(process, "2\n")
+    for writer in writers:
+        writer.write()
+        writer.stop()
     assert cluster.offsets("sessions") == [6]
 
 
 def test_acls_apply_to_the_mapped_name(realm, broker):
     ClusterClient(broker).create("private")
     with pytest.raises(AssertionError, match="authorization failed"):
-        kcat_with_ticket(realm, "guest", "-P", "-t", "private").run(broker.sasl_bootstrap, "1\n")
+        realm.kcat("guest", broker.sasl_bootstrap, "-P", "-t", "private", lines="1\n")
     assert_audited(broker, "not allowed", "User:guest")
     assert_refused(broker, log_in(broker, realm.kinit("unmapped")), f"unmapped@{REALM} has no user name")
 

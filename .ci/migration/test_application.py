@@ -2,33 +2,25 @@
 
 import collections
 import contextlib
+import dataclasses
 
-from confluent_kafka import KafkaError
+from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import NewPartitions
 
 from harness import driver
 from harness.agents import Tools, b64
+from harness.background import Background
+from harness.continuous.client import Client, Record, Writer
+from harness.continuous.libraries import LIBRARIES, java_client
 from harness.report import DEADLINE, Report, until
 from harness.wire import batch
 from migration import logs
-from migration.clusters import LINK, NO_LEADER, complete, parser, send, start_both, wait_equal
-from migration.producers import (
-    BALANCES,
-    CLICKS,
-    INVOICES,
-    ORDERS,
-    PARTITIONS,
-    PAYMENTS,
-    IdempotentProducer,
-    JavaProducer,
-    Processor,
-    TransactionalProducer,
-    UnacknowledgedProducer,
-    wait_for_progress,
-)
+from migration.clusters import LINK, NO_LEADER, ORDERS, PARTITIONS, complete, parser, send, start_both, wait_equal
 from zookeeper.servers import run_steps
 
 TIMED_OUT = 5  # logctl's exit status
+BALANCES, PAYMENTS, CLICKS, INVOICES = "balances", "payments", "clicks", "invoices"
+NEWEST_JAVA = dataclasses.replace(LIBRARIES["java"], command=lambda: java_client("newest"))
 HISTORY = {"codecs": logs.write_codecs, "trimmed": logs.write_trimmed, "compacted": logs.write_compacted}
 TOPICS = [*HISTORY, ORDERS, BALANCES, PAYMENTS, CLICKS, INVOICES]
 # The client, the strategy, and whether the group waits for its last commit to be copied before it starts on logd.
@@ -40,25 +32,69 @@ def at_least(offsets, minimums):
     return all(offset >= minimum for offset, minimum in zip(offsets, minimums, strict=True))
 
 
+def wait_for_progress(*writers):
+    goals = {writer: len(writer.acknowledged()) + PARTITIONS for writer in writers}
+    for writer, goal in goals.items():
+        writer.wait("makes progress", lambda writer=writer, goal=goal: len(writer.deliveries.offsets) >= goal)
+
+
+class Processor(Background):
+    """Copies ORDERS to INVOICES with librdkafka's defaults: it commits what it has read, whatever became of its output."""
+
+    def __init__(self, cluster, offset_reset, cleanup):
+        super().__init__()
+        self.producer, self.copied = Producer(cluster.client_settings), 0
+        self.consumer = Consumer(cluster.client_settings | {"group.id": "invoicing", "auto.offset.reset": offset_reset})
+        cleanup.callback(self.stopping.set)
+        self.start()
+
+    def work(self):
+        self.consumer.subscribe([ORDERS])
+        while not self.stopping.is_set():
+            if (record := self.consumer.poll(0.2)) and not record.error():
+                self.producer.produce(INVOICES, record.value())
+                self.copied += 1
+        assert self.producer.flush(DEADLINE) == 0, "records are not acknowledged"
+        self.consumer.close()
+
+
 class Scenario:
     def __init__(self, options, cleanup):
         self.options, self.cleanup = options, cleanup
         self.source, self.target = start_both(options, cleanup)
         self.tools = {"java": Tools(options.tools / "newest", options.scratch), "confluent-kafka": Tools(options.tools, options.scratch)}
         # Each list has the client of Kafka, and later that of logd.
-        self.java, self.idempotent, self.transactional, self.unacknowledged = [], [], [], []
+        self.java, self.idempotent, self.balances, self.transactional, self.unacknowledged = [], [], [], [], []
         self.members = collections.defaultdict(list)
         self.copied_offsets = {}
 
-    def start_writer(self, writer):
-        writer.start()
-        self.cleanup.callback(writer.stopping.set)
+    def start_writer(self, cluster, topic, prefix, settings, fields, library=LIBRARIES["librdkafka"], **options):
+        """Its values are PREFIX.NUMBER. `fields` has a record's other fields, by its number."""
+        name = f"{topic}-{prefix}"
+        common = {"delivery.timeout.ms": 900_000, "reconnect.backoff.max.ms": 500}
+        client = Client(library, cluster.bootstrap, self.options.scratch / name, common | settings)
+        writer = Writer(client, topic, lambda number: Record(f"{prefix}.{number}")._replace(**fields(number)), **{"name": name, "rate": 6} | options)
+        self.cleanup.callback(writer.close)
         return writer
 
     def start_idempotent_producers(self, cluster, prefix):
-        self.java.append(JavaProducer(self.options, cluster, prefix).start())
-        self.cleanup.callback(self.java[-1].kill)
-        self.idempotent.append(self.start_writer(IdempotentProducer(cluster, prefix + 1)))
+        def balance(number):
+            """Each key is written five times, and then keeps its value or stays deleted."""
+            return {"key": f"{prefix}.{number // 5}"} | ({} if number % 7 else {"value": ""})
+
+        gzip, lz4 = {"compression.type": "gzip", "max.block.ms": 900_000}, {"compression.type": "lz4"}
+        self.java.append(self.start_writer(cluster, ORDERS, prefix, gzip, lambda number: {"key": str(number % 10)}, NEWEST_JAVA))
+        self.idempotent.append(self.start_writer(cluster, ORDERS, prefix + 1, lz4, lambda number: {"partition": number % PARTITIONS}))
+        self.balances.append(self.start_writer(cluster, BALANCES, prefix, lz4, balance))
+
+    def start_payer(self, cluster, prefix):
+        """Each transaction writes to all partitions, and every third is aborted."""
+        return self.start_writer(cluster, PAYMENTS, prefix, {"transaction.timeout.ms": 900_000}, lambda number: {"partition": number % PARTITIONS},
+                                 name="payer", transaction_size=PARTITIONS, window=1, aborts=lambda number: number % 3 == 0, tolerated=["failed"])
+
+    def start_clicks(self, cluster, prefix):
+        """With acks=0, a record counts as acknowledged once it is sent."""
+        return self.start_writer(cluster, CLICKS, prefix, {"enable.idempotence": "false", "acks": 0}, lambda _: {}, window=1)
 
     def start_member(self, cluster, group):
         client, strategy, _ = GROUPS[group]
@@ -67,7 +103,7 @@ class Scenario:
         self.members[group].append(member)
 
     def producers(self):
-        return self.java[-1], self.idempotent[-1], self.transactional[-1]
+        return self.java[-1], self.idempotent[-1], self.balances[-1], self.transactional[-1]
 
     def wait_committed(self, cluster, group, offsets):
         until(DEADLINE, lambda: f"{group} is at {offsets} on {cluster.brokers[0].kind}, but at {cluster.committed(group, ORDERS)}",
@@ -108,7 +144,7 @@ class Scenario:
             self.start_member(self.source, group)
         for topic, write in HISTORY.items():
             write(self.source, topic)
-        self.transactional.append(self.start_writer(TransactionalProducer(self.source, 1)))
+        self.transactional.append(self.start_payer(self.source, 1))
         self.wait_application(self.source, self.source)
 
     def check_finds_a_name_that_is_taken(self):
@@ -149,8 +185,8 @@ class Scenario:
 
     def consumers_move(self):
         # These two have no guarantees across a broker's crash, so they start after Kafka's.
-        self.unacknowledged.append(self.start_writer(UnacknowledgedProducer(self.source, 1)))
-        self.processor = self.start_writer(Processor(self.source, "earliest"))
+        self.unacknowledged.append(self.start_clicks(self.source, 1))
+        self.processor = Processor(self.source, "earliest", self.cleanup)
         for group, (_, _, waits) in GROUPS.items():
             [member] = self.members[group]
             if waits:
@@ -174,7 +210,9 @@ class Scenario:
         logs.assert_same("the records before the open transaction", original, copy)
 
     def producers_move_and_wait(self):
-        wait_for_progress(self.unacknowledged[0], self.processor)
+        goal = self.processor.copied + PARTITIONS
+        wait_for_progress(self.unacknowledged[0])
+        until(DEADLINE, lambda: f"the processor makes progress ({self.processor.problem})", lambda: self.processor.copied >= goal)
         for writer in (self.transactional[0], self.unacknowledged[0], self.processor):
             writer.stop(DEADLINE)
         self.unfinished.abort_transaction(DEADLINE)
@@ -185,12 +223,12 @@ class Scenario:
         for producer in self.producers():
             producer.stop(DEADLINE)
         self.start_idempotent_producers(self.target, 3)
-        until(DEADLINE, "the Java producer retries", lambda: "NOT_ENOUGH_REPLICAS" in self.java[-1].log_text())
+        until(DEADLINE, "the Java producer retries", lambda: "NOT_ENOUGH_REPLICAS" in self.java[-1].client.log_path.read_text())
 
     def a_producer_that_moves_too_early_is_named(self):
         def refused():
             return [each["message"] for each in self.target.status()["obstacles"] if (each["kind"], each["subject"]) == ("refused", f"topic {CLICKS}")]
-        early = self.start_writer(UnacknowledgedProducer(self.target, 9))
+        early = self.start_clicks(self.target, 9)
         [message] = until(DEADLINE, "the status shows refused writes", refused, pause=0.2)
         early.stop(DEADLINE)
         assert '"clicks-9"' in message, message
@@ -211,27 +249,27 @@ class Scenario:
         self.target.mirror("verify", *(topic for topic in TOPICS if topic not in (CLICKS, ORDERS)))
 
     def the_application_runs_on_logd(self):
-        assert not self.java[-1].acknowledged() and not self.idempotent[-1].acknowledged(), "a mirror topic accepted records"
+        assert not any(writers[-1].acknowledged() for writers in (self.java, self.idempotent, self.balances)), "a mirror topic accepted records"
         self.target.promote()
         assert "clicks-9" in self.target.printed[-1], "promote does not warn of refused writes"
         assert "clicks-9" in self.target.mirror("acknowledge")
         self.target.mirror("verify", CLICKS, ORDERS)
         wait_equal("the status", lambda: {each["name"]: each["state"] for each in self.target.status()["topics"]}, dict.fromkeys(TOPICS, "promoted"))
         self.source.brokers[0].kill()
-        self.transactional.append(self.start_writer(TransactionalProducer(self.target, 2)))
-        self.unacknowledged.append(self.start_writer(UnacknowledgedProducer(self.target, 2)))
+        self.transactional.append(self.start_payer(self.target, 2))
+        self.unacknowledged.append(self.start_clicks(self.target, 2))
         wait_for_progress(self.unacknowledged[1])
         self.unacknowledged[1].stop(DEADLINE)
-        wait_equal("the end of the clicks", lambda: self.target.offset(CLICKS, 0), sum(len(each.values) for each in self.unacknowledged))
+        wait_equal("the end of the clicks", lambda: self.target.offset(CLICKS, 0), sum(len(each.acknowledged()) for each in self.unacknowledged))
         with self.killed(self.leader(ORDERS)):
             self.wait_application(self.target, self.target)
-        self.processor = self.start_writer(Processor(self.target, "latest"))
+        self.processor = Processor(self.target, "latest", self.cleanup)
         for producer in self.producers():
             producer.stop(DEADLINE)
 
     def every_acknowledged_record_is_stored_once_and_in_order(self):
         def check(topic, producers):
-            acknowledged = sorted(value for producer in producers for value in producer.acknowledged())
+            acknowledged = sorted(record.value.encode() for producer in producers for record in producer.acknowledged())
             # The last transaction's markers may follow its acknowledgement.
             wait_equal(f"the number of records in {topic}", lambda: len(self.target.read(topic)), len(acknowledged))
             records = self.target.read(topic)
@@ -246,7 +284,8 @@ class Scenario:
         wait_equal("the set of orders without an invoice", lambda: orders - {record.value() for record in self.target.read(INVOICES)}, set())
         self.processor.stop(DEADLINE)
         balances = {record.key(): record.value() for record in self.target.read(BALANCES)}
-        logs.assert_same(BALANCES, sorted((self.idempotent[0].balances | self.idempotent[1].balances).items()), sorted(balances.items()))
+        written = {record.key.encode(): record.value.encode() or None for writer in self.balances for record in writer.acknowledged()}
+        logs.assert_same(BALANCES, sorted(written.items()), sorted(balances.items()))
 
     def groups_skip_nothing_and_repeat_only_what_was_not_copied(self):
         stored = [(record.partition(), record.offset(), b64(record.value())) for record in self.target.read(ORDERS)]

@@ -5,19 +5,19 @@ import json
 import re
 import secrets
 import subprocess
-import sys
 
 from confluent_kafka.admin import (AclOperation, ResourceType, ScramCredentialInfo, ScramMechanism, UserScramCredentialDeletion,
                                    UserScramCredentialUpsertion)
 
 from harness import driver
+from harness.continuous.client import Client, Record, Writer
+from harness.continuous.libraries import with_mechanism
 from harness.java import java
 from harness.logctl import Logctl, checked
 from harness.process import clean_environment
 from harness.report import DEADLINE, Report, until
 from kerberos.brokers import Kafka, Logd
-from kerberos.producers import Application, finish, java_producer, kcat_with_ticket, kerberos_producer
-from kerberos.realm import SERVICE, Realm
+from kerberos.realm import CLIENTS, SERVICE, Realm
 from migration import clusters
 from migration.clusters import FAST_KAFKA, FAST_LOGD, LINK, ClusterClient, complete, parser, wait_equal, write_properties
 from migration.test_secured import GROUP, ORDERS, SCRAM, acl
@@ -88,20 +88,32 @@ class Scenario:
         return {user["user"]: user["action"] for user in json.loads(self.logctl("user", "import", self.dump, "-o", "json", *flags))["users"]}
 
     def start_producers(self, broker):
-        self.running = [application.start(broker.sasl_bootstrap) for application in self.producers]
-        for process in self.running:
-            self.cleanup.callback(process.kill)
+        """Every library, with each kind of login that it has."""
+        def scram(user, mechanism):
+            return {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": mechanism, "sasl.username": user, "sasl.password": self.password}
+
+        # sarama-v0 sends its token without a SASL handshake, which Kafka 4 refuses.
+        logins = [(library, self.realm.login(PRINCIPAL)) for library in CLIENTS.values() if library.name != "sarama-v0"]
+        logins += [(library, scram("billing", SHA_512) if library.name == "java" else scram(UNUSUAL_NAME, SHA_256)) for library in with_mechanism("SCRAM")]
+        self.writers = []
+        for library, login in logins:
+            name = f"{broker.kind}-{library.name}-{login['sasl.mechanism']}"
+            client = Client(library, broker.sasl_bootstrap, self.options.scratch / name, login, self.realm.kinit(PRINCIPAL))
+            self.cleanup.callback(client.close)
+            self.writers.append(Writer(client, ORDERS, lambda number, name=name: Record(f"{name}.{number}")))
         self.produce()
 
     def produce(self):
-        for process in self.running:
-            for _ in range(RECORDS):
-                self.sent.append(str(len(self.sent)))
-                print(self.sent[-1], file=process.stdin)
+        for writer in self.writers:
+            writer.write(RECORDS)
 
     def stop_producers(self):
-        for process in self.running:
-            finish(process)
+        for writer in self.writers:
+            writer.stop()
+            self.sent += [record.value for record in writer.acknowledged()]
+
+    def consume(self, broker):
+        return self.realm.kcat(PRINCIPAL, broker.sasl_bootstrap, "-Xauto.offset.reset=earliest", "-e", "-G", GROUP, ORDERS).split()
 
     def users_change_on_kafka_before_and_after_a_snapshot(self):
         for user in ("billing", "deleted-early", "deleted-late"):
@@ -117,20 +129,12 @@ class Scenario:
         self.set_password("deleted-late", SHA_512, None)
 
     def applications_run_on_kafka(self):
-        tools, realm = self.options.tools, self.realm
         acls = [acl(user, AclOperation.ALL, ResourceType.TOPIC, "shop.") for user in ("billing", "shop", UNUSUAL_NAME)]
         complete(self.source.admin.create_acls([*acls, acl("shop", AclOperation.READ, ResourceType.GROUP, "shop."), ACL_FOR_A_HOST_NAME]))
         self.source.create(ORDERS)
-        scram = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": SHA_256, "sasl.username": UNUSUAL_NAME, "sasl.password": self.password}
-        self.producers = [
-            *(kerberos_producer(client, tools, realm, PRINCIPAL, ORDERS) for client in ("java", "librdkafka", "franz-go", "sarama")),
-            java_producer(tools, realm, ORDERS, self.java_login("billing")),
-            Application([sys.executable, "-m", "migration.line_producer", json.dumps(scram), ORDERS], realm.environment()),
-        ]
-        self.consumer = kcat_with_ticket(realm, PRINCIPAL, "-Xauto.offset.reset=earliest", "-e", "-G", GROUP, ORDERS)
         self.start_producers(self.kafka)
         until(DEADLINE, "records arrive", lambda: self.source.offset(ORDERS, 0) >= RECORDS, pause=0.5)
-        self.consumed += self.consumer.run(self.kafka.sasl_bootstrap).split()
+        self.consumed += self.consume(self.kafka)
 
     def check_names_users_tokens_and_refused_acls(self):
         create = ["--create", "--max-life-time-period", "-1", "--bootstrap-server", self.kafka.sasl_bootstrap, "--command-config", self.link_file]
@@ -176,8 +180,8 @@ class Scenario:
         self.kafka.kill()
         self.start_producers(self.logd)
         self.stop_producers()
-        self.consumed += self.consumer.run(self.logd.sasl_bootstrap).split()
-        assert sorted(self.consumed, key=int) == self.sent
+        self.consumed += self.consume(self.logd)
+        assert sorted(self.consumed) == sorted(self.sent)
 
     def the_import_is_audited_and_no_key_is_shown(self):
         audit = self.logd.audit_file.read_text()

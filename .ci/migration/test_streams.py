@@ -3,14 +3,14 @@
 import collections
 import contextlib
 
+from applications.programs import Program
 from harness import driver
 from harness.agents import CLIENTS
 from harness.background import Background
 from harness.java import compiled, java
 from harness.report import DEADLINE, Report, until
 from migration import logs
-from migration.clusters import EARLIEST, parser, send, start_both
-from migration.producers import PARTITIONS, JavaProgram
+from migration.clusters import EARLIEST, PARTITIONS, parser, send, start_both
 
 WORDS, COUNTS = "words", "counts"
 
@@ -30,8 +30,8 @@ def migrate(options, cleanup):
     source, target = start_both(options, cleanup)
 
     def start(cluster, name):
-        program = JavaProgram(options, name, *java(options.tools, compiled(options.tools, CLIENTS / "WordCount.java")),
-                              "WordCount", cluster.bootstrap, WORDS, COUNTS, options.scratch / name)
+        program = Program(options.scratch / f"{name}.log", [*java(options.tools, compiled(options.tools, CLIENTS / "WordCount.java")),
+                                                            "WordCount", cluster.bootstrap, WORDS, COUNTS, options.scratch / name])
         cleanup.callback(program.kill)
         return program.start()
 

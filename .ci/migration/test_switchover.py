@@ -11,8 +11,7 @@ from harness.agents import Tools
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report
 from migration import logs
-from migration.clusters import parser, start_both, wait_equal
-from migration.producers import ORDERS, PARTITIONS
+from migration.clusters import ORDERS, PARTITIONS, parser, start_both, wait_equal
 
 RECORDS = 100  # per partition and write
 

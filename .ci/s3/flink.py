@@ -10,12 +10,12 @@ import random
 import re
 import signal
 import subprocess
-from typing import Any
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 
 from harness import driver
-from harness.background import Background
+from harness.continuous.client import Client, Record, Writer
+from harness.continuous.libraries import LIBRARIES
 from harness.logctl import Logctl
 from harness.ports import HOST, free_base_port
 from harness.report import DEADLINE, Report, until
@@ -23,35 +23,15 @@ from s3 import servers  # noqa: F401 - importing it isolates the example from AW
 
 EXAMPLE = driver.ROOT / "docs/examples/flink/run"
 EXAMPLE_INPUT = "to be or not to be"
-PARTITIONS = 4
+PARTITIONS, WORDS_PER_LINE = 4, 5
 JOB_MANAGERS = ["jobmanager-1", "jobmanager-2"]
 # The example's Flink knows only this broker's S3 port, so it completes no checkpoint without it.
 S3_BROKER = 1
 RECOVERY_DEADLINE = 3 * DEADLINE
 
 
-class Writer(Background):
-    """Produces lines of random words, and counts the words."""
-
-    def __init__(self, bootstrap: str, seed: int) -> None:
-        super().__init__()
-        self.producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "log_level": 2})
-        self.rng = random.Random(seed)
-        self.words = collections.Counter(EXAMPLE_INPUT.split())
-        self.total = self.words.total()
-
-    def work(self) -> None:
-        errors: list[Any] = []
-        lines = 0
-        while not self.stopping.wait(0.02):
-            words = [f"word-{self.rng.randrange(500)}" for _ in range(5)]
-            self.producer.produce("lines", " ".join(words), partition=lines % PARTITIONS, on_delivery=lambda error, _: errors.append(error))
-            self.producer.poll(0)
-            self.words.update(words)
-            self.total += len(words)
-            lines += 1
-        self.producer.flush(DEADLINE)
-        assert errors == [None] * lines, f"{errors.count(None)} of {lines} lines were acknowledged: {set(map(str, errors))}"
+def words_of(seed: int, line: int) -> list[str]:
+    return [f"word-{number}" for number in random.Random(f"{seed} {line}").choices(range(500), k=WORDS_PER_LINE)]
 
 
 class Output:
@@ -138,12 +118,15 @@ class Scenario:
     def __init__(self, example: Example, seed: int) -> None:
         self.example = example
         self.output = Output(example.bootstrap)
-        self.writer = Writer(example.bootstrap, seed)
-        self.writer.start()
+        self.writer = Writer(Client(LIBRARIES["librdkafka"], example.bootstrap, example.options.scratch / "writer"), "lines",
+                             lambda line: Record("\t".join(words_of(seed, line)), partition=line % PARTITIONS), rate=50)
+
+    def words_sent(self) -> int:
+        return len(EXAMPLE_INPUT.split()) + WORDS_PER_LINE * len(self.writer.deliveries.due)
 
     def wait_progress(self) -> None:
         """Waits until the job has committed input that does not exist yet."""
-        self.output.wait_for(self.writer.total + 50)
+        self.output.wait_for(self.words_sent() + 50)
 
     def kill(self, broker: int | None, process: str | None) -> None:
         example = self.example
@@ -166,11 +149,12 @@ class Scenario:
 
     def check_counts(self) -> None:
         self.writer.stop(2 * DEADLINE)
-        self.output.wait_for(self.writer.total)
+        self.output.wait_for(self.words_sent())
         # A duplicate could still be in an open transaction.
         later = self.example.last_checkpoint()[0] + 3
         until(RECOVERY_DEADLINE, "three more checkpoints are complete", lambda: self.example.last_checkpoint()[0] >= later, pause=0.5)
-        expected = collections.Counter(f"{word} {n}" for word, count in self.writer.words.items() for n in range(1, count + 1))
+        words = collections.Counter(" ".join([EXAMPLE_INPUT, *(record.value for record in self.writer.acknowledged())]).split())
+        expected = collections.Counter(f"{word} {n}" for word, count in words.items() for n in range(1, count + 1))
         found = Output(self.example.bootstrap).read_to_end()
         assert found == expected, f"missing: {list(expected - found)[:10]}; duplicated or wrong: {list(found - expected)[:10]}"
         print(f"     {found.total()} words, {later} checkpoints, {len(self.example.restored())} restores")

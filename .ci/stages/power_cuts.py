@@ -14,7 +14,7 @@ import threading
 import time
 
 from harness import broker as brokers
-from harness.load import Load, Writer, check_partition
+from harness.load import Load, RawProducer, check_partition
 from harness.namespaces import enter_private_mounts
 from harness.recorded_disk import MAKE, RecordedDisk, recorded_disk
 from harness.report import Report, until
@@ -34,7 +34,7 @@ class FewFiles(brokers.Logd):
         return ["prlimit", "--nofile=160", *super().command()]
 
 
-class Placed(Writer):
+class Placed(RawProducer):
     """Remembers for each acknowledgement how much the disk had recorded."""
 
     disk: RecordedDisk

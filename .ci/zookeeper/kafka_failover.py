@@ -8,13 +8,14 @@ import ssl
 from collections.abc import Iterator
 from typing import Any
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient, NewPartitions, NewTopic, ResourcePatternType, ResourceType
 
 from harness import broker as brokers
 from harness import driver
-from harness.background import Background
 from harness.closed import Authority, Closed
+from harness.continuous.client import Client, Record, Writer
+from harness.continuous.libraries import LIBRARIES
 from harness.logctl import Logctl
 from harness.ports import HOST
 from harness.report import DEADLINE, Report, until
@@ -43,24 +44,6 @@ class KafkaBroker(brokers.Broker):
         config = self.home / "server.properties"
         config.write_text("".join(f"{name}={value}\n" for name, value in self.settings.items()))
         return [*servers.JAVA, "-cp", f"{driver.install('zookeeper', 'kafka')}/*", "kafka.Kafka", str(config)]
-
-
-class Writer(Background):
-    """Produces consecutive numbers until it is stopped."""
-
-    def __init__(self, bootstrap: str) -> None:
-        super().__init__()
-        self.producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "log_level": 2})
-        self.sent = 0
-        self.errors: list[Any] = []
-
-    def work(self) -> None:
-        while not self.stopping.wait(0.02):
-            self.producer.produce(TOPIC, str(self.sent), partition=self.sent % PARTITIONS, on_delivery=lambda error, _: self.errors.append(error))
-            self.sent += 1
-            self.producer.poll(0)
-        self.producer.flush(DEADLINE)
-        assert self.errors == [None] * self.sent, f"{self.errors.count(None)} of {self.sent} records were acknowledged: {set(map(str, self.errors))}"
 
 
 def result(futures: dict[Any, Any]) -> None:
@@ -99,8 +82,9 @@ class Scenario:
             broker.wait_ready()
         self.bootstrap = ",".join(broker.bootstrap for broker in self.kafka.values())
         self.admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 2})
-        self.writer = Writer(self.bootstrap)
-        cleanup.callback(self.writer.stopping.set)
+        self.writer = Writer(Client(LIBRARIES["librdkafka"], self.bootstrap, options.scratch / "writer"), TOPIC,
+                             lambda number: Record(str(number), partition=number % PARTITIONS))
+        cleanup.callback(self.writer.close)
         self.registrations = self.read_registrations()
 
     def session(self) -> Session:
@@ -141,7 +125,7 @@ class Scenario:
         with self.tree_leader_killed():
             result(self.admin.create_topics([NewTopic(TOPIC, PARTITIONS, 2), NewTopic("brief", 1, 3)]))
             self.wait_in_sync(TOPIC, PARTITIONS)
-            self.writer.start()
+            self.writer.rate = 50
         with self.tree_leader_killed():
             result(self.admin.create_partitions([NewPartitions("brief", 4)]))
             self.wait_in_sync("brief", 4)
@@ -191,6 +175,7 @@ class Scenario:
 
     def all_records_are_intact(self) -> None:
         self.writer.stop(2 * DEADLINE)
+        sent = len(self.writer.acknowledged())
         consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True})
         self.cleanup.callback(consumer.close)
         consumer.assign([TopicPartition(TOPIC, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
@@ -205,8 +190,8 @@ class Scenario:
             else:
                 numbers[message.partition()].append(int(message.value()))
         assert all(numbers), "a partition is empty"
-        assert numbers == [list(range(partition, self.writer.sent, PARTITIONS)) for partition in range(PARTITIONS)], "records are lost, repeated or reordered"
-        print(f"     {self.writer.sent} records")
+        assert numbers == [list(range(partition, sent, PARTITIONS)) for partition in range(PARTITIONS)], "records are lost, repeated or reordered"
+        print(f"     {sent} records")
 
     def credentials_belong_to_the_certificate(self) -> None:
         with self.session() as session:

@@ -9,11 +9,14 @@ import contextlib
 import json
 import shutil
 import statistics
+import subprocess
 import sys
+from typing import Any
 
 from harness import driver
+from harness.continuous.libraries import go_client
+from harness.report import DEADLINE
 from kerberos.brokers import Kafka, Logd
-from kerberos.producers import go_client
 from kerberos.realm import SERVICE, Realm
 from migration.clusters import ClusterClient, parser
 
@@ -22,11 +25,16 @@ LOGINS_PER_SECOND = 50
 RATE_RATIO_MIN, LATENCY_RATIO_MAX = 1.5, 3
 
 
+def run_load(realm: Realm, broker: Kafka | Logd, load: str, **settings: object) -> Any:
+    command = [*map(str, go_client(load)), broker.sasl_bootstrap, *(f"{name}={value}" for name, value in (realm.login(CLIENT) | settings).items())]
+    return json.loads(subprocess.check_output(command, env=realm.environment(), timeout=2 * DEADLINE))
+
+
 def login_rate(options: argparse.Namespace, realm: Realm, broker: Kafka | Logd, warm_up_rounds: int) -> float:
-    load, rates = go_client(realm, CLIENT, "logins", f"-logins={options.logins}"), []
+    rates = []
     for number in range(-warm_up_rounds, options.rounds):
         before = broker.cpu_seconds()
-        rates.append(float(load.run(broker.sasl_bootstrap)))
+        rates.append(float(run_load(realm, broker, "logins", logins=options.logins)))
         cpu = (broker.cpu_seconds() - before) / options.logins * 1e6
         print(f"{broker.kind}: {rates[-1]:,.0f} logins/s, {cpu:.0f} µs of the broker's CPU each{' (warm-up)' if number < 0 else ''}", flush=True)
     return statistics.median(rates[warm_up_rounds:])
@@ -38,8 +46,7 @@ def p99_latencies(options: argparse.Namespace, realm: Realm, broker: Logd) -> li
     samples: dict[int, list[float]] = {0: [], LOGINS_PER_SECOND: []}
     for _ in range(options.rounds):
         for rate, latencies in samples.items():
-            load = go_client(realm, CLIENT, "latency", f"-topic={TOPIC}", f"-duration={options.seconds}s", f"-logins={rate * options.seconds}")
-            latencies += json.loads(load.run(broker.sasl_bootstrap))
+            latencies += run_load(realm, broker, "latency", topic=TOPIC, seconds=options.seconds, logins=rate * options.seconds)
     return [statistics.quantiles(latencies, n=100)[-1] for latencies in samples.values()]
 
 

@@ -23,12 +23,12 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import NewTopic, OffsetSpec
 
+from applications.programs import Program
 from harness import driver
 from harness.process import Process
 from harness.report import DEADLINE, until
 from harness.wire import Connection, batches_in
 from migration.clusters import ClusterClient, Kafka, Target, complete, parser, retried, write_properties
-from migration.producers import JavaProgram
 
 RECORD_BYTES, RATE, PARTITIONS = 1024, 10_000, 4
 WIDE = "wide"
@@ -113,7 +113,7 @@ class MirrorMaker(Link):
             "offset-syncs.topic.replication.factor": 1, **{f"{each}replication.factor": options.brokers for each in factors},
         })
         java = ["java", "-Xmx1g", "-XX:+UseG1GC", "-cp", f"{options.tools}/java/*"]
-        self.workers.append(JavaProgram(options, self.name, *java, "org.apache.kafka.connect.mirror.MirrorMaker", config).start())
+        self.workers.append(Program(options.scratch / f"{self.name}.log", [*java, "org.apache.kafka.connect.mirror.MirrorMaker", config]).start())
 
     @contextlib.contextmanager
     def paused(self) -> Iterator[None]:

@@ -17,7 +17,7 @@ FIRST_RELEASE = "9b1067b"
 CHUNK, PACE = 50, 50
 
 
-class Writer(Background):
+class ChunkProducer(Background):
     """Writes numbers, a second's worth at a time. It ends at the first error of any kind."""
 
     def __init__(self, tools: Tools, name: str, bootstrap: str) -> None:
@@ -63,11 +63,11 @@ def an_open_cluster_is_closed(options) -> None:
     released = releases.install(home / "release", FIRST_RELEASE)
     cluster = brokers.Cluster(str(released), str(home), auto_create=False, settings={"LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0"}).start()
     operator = Logctl(logctl, "--brokers", cluster.bootstrap, "--timeout", "60s", timeout=120)
-    writers: list[Writer] = []
+    writers: list[ChunkProducer] = []
     try:
         for name in KINDS:
             operator.output("topic", "create", name, "-p", "1", "-r", "3")
-            writers.append(Writer(tools, name, cluster.bootstrap))
+            writers.append(ChunkProducer(tools, name, cluster.bootstrap))
             writers[-1].start()
         close(options, cluster, operator, authority, tools, writers)
         for writer in writers:
@@ -82,7 +82,7 @@ def an_open_cluster_is_closed(options) -> None:
         cluster.stop()
 
 
-def close(options, cluster: brokers.Cluster, operator: Logctl, authority: Authority, tools: Tools, writers: list[Writer]) -> None:
+def close(options, cluster: brokers.Cluster, operator: Logctl, authority: Authority, tools: Tools, writers: list[ChunkProducer]) -> None:
     """The steps of the page, in its order."""
     for number, broker in enumerate(cluster.brokers, 1):
         own = authority.folder / f"kafka-{number}"

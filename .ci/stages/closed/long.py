@@ -3,22 +3,27 @@
 Each case has a cluster of its own, and clients that must notice nothing.
 """
 
+import contextlib
+import math
+import secrets
 import shutil
 import socket
 import ssl
 import struct
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka.admin import AclOperation
 
-from harness.agents import Tools, b64
+from harness.agents import Tools, b64, librdkafka
 from harness.closed import MECHANISMS, Closed
+from harness.continuous.client import Client, Record, Writer
+from harness.continuous.libraries import LIBRARIES
 from harness.ports import HOST
 from harness.report import DEADLINE, until
 from harness.wire import Connection, string
 from stages.closed import closing, commands
-from stages.closed.writer import Writer
 from stages.kafka_tools import CommandLine
 
 SECONDS = 40
@@ -32,12 +37,23 @@ NOTICED_WITHIN = 40
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 
 
-def writer(cluster: Closed, name: str, mechanism: str = "SCRAM-SHA-256", **how: float) -> Writer:
-    """Somebody new who writes to a topic of the same name."""
-    principal, security = cluster.user(name, mechanism)
+def new_user(cluster: Closed, name: str) -> dict[str, str]:
+    """The login of a new user, who may write to a topic of the same name."""
+    principal, security = cluster.user(name, "SCRAM-SHA-256")
     cluster.create(name, 1)
     cluster.allow(principal, AclOperation.WRITE, topic=name)
-    return Writer(cluster, security, name, **how)
+    return security
+
+
+@contextlib.contextmanager
+def writer(cluster: Closed, name: str, security: dict[str, str] | None = None, size: int = 1_000, rate: float = 200) -> Iterator[Writer]:
+    """A running producer that must not see any error. Without `security`, its user and topic are new."""
+    client = Client(LIBRARIES["librdkafka"], cluster.broker.bootstrap, cluster.home / name, librdkafka(security or new_user(cluster, name)), trace=False)
+    record = Record(secrets.token_hex(size // 2))
+    with contextlib.closing(Writer(client, name, lambda _: record, rate=rate, window=500, tolerated=())) as running:
+        running.wait_for_more(1, within=30)
+        yield running
+        running.stop()
 
 
 def logins_that_expire(options) -> None:
@@ -93,14 +109,14 @@ def a_new_certificate(options) -> None:
             shutil.copy(cluster.own / "localhost/tls.crt", cluster.served)
             until(NOTICED_WITHIN, "half a pair is refused", lambda: counted("refused"))
             assert shown() == old, "half a pair is in use"
-            steady.goes_on()
+            steady.wait_for_more(100, within=30)
             with writer(cluster, "between") as between:
-                between.goes_on()
+                between.wait_for_more(100, within=30)
             shutil.copy(cluster.own / "localhost/tls.key", cluster.served)
             until(NOTICED_WITHIN, "the new certificate is shown", lambda: shown() != old)
             with writer(cluster, "after") as after:
-                after.goes_on()
-            steady.goes_on()
+                after.wait_for_more(100, within=30)
+            steady.wait_for_more(100, within=30)
     finally:
         cluster.stop()
 
@@ -111,27 +127,27 @@ def quotas(options) -> None:
     line = commands.by(CommandLine(options, cluster.broker, cluster.operator), cluster, "admin", cluster.operator)
     try:
         line.run("configs", "--entity-type", "users", "--entity-name", "held", "--alter", "--add-config", f"producer_byte_rate={LIMIT},consumer_byte_rate={LIMIT}")
-        size = 10_000
-        with writer(cluster, "free", size=size) as free, writer(cluster, "held", size=size, pace=0) as held:
-            begun, before = time.monotonic(), free.acked
+        size, security = 10_000, new_user(cluster, "held")
+        with writer(cluster, "free", size=size) as free, writer(cluster, "held", security, size, math.inf) as held:
+            begun, before = time.monotonic(), len(free.deliveries.offsets)
             time.sleep(SECONDS)
-            seconds, wrote, beside = time.monotonic() - begun, held.acked * size / LIMIT, (free.acked - before) * size / LIMIT
-            held.give_up()
-        print(f"     in {seconds:.0f} s: {wrote:.1f} MB with a quota of 1 MB/s, {beside:.1f} MB without one, the slowest after {free.slowest:.2f} s")
+            seconds, wrote, beside = time.monotonic() - begun, len(held.deliveries.offsets) * size / LIMIT, (len(free.deliveries.offsets) - before) * size / LIMIT
+        slowest = max(at - free.deliveries.due[number] for number, at in free.deliveries.completed.items())
+        print(f"     in {seconds:.0f} s: {wrote:.1f} MB with a quota of 1 MB/s, {beside:.1f} MB without one, the slowest after {slowest:.2f} s")
         assert 0.9 * seconds < wrote < 1.1 * (seconds + CREDIT_SECONDS), f"{wrote:.1f} MB in {seconds:.0f} s"
         assert beside > 1.5 * seconds, f"the neighbour without a quota wrote only {beside:.1f} MB"
-        all_is_read_slowly(line, cluster, held, size)
+        all_is_read_slowly(line, cluster, security, size)
     finally:
         line.client.close()
         cluster.stop()
 
 
-def all_is_read_slowly(line: CommandLine, cluster: Closed, held: Writer, size: int) -> None:
+def all_is_read_slowly(line: CommandLine, cluster: Closed, security: dict[str, str], size: int) -> None:
     """Fetches that are held back are answered empty; nothing may be left out for that."""
     cluster.allow("User:held", AclOperation.READ, topic="held")
     cluster.allow("User:held", AclOperation.READ, groups="held")
     count, begun = 30 * LIMIT // size, time.monotonic()
-    reader = commands.by(line, cluster, "held", held.security)
+    reader = commands.by(line, cluster, "held", security)
     told = reader.run("console-consumer", "--topic", "held", "--group", "held", "--from-beginning", "--max-messages", str(count),
                       "--formatter-property", "print.offset=true", "--formatter-property", "print.value=false")
     offsets = [int(row.removeprefix("Offset:")) for row in told.split()]
@@ -150,11 +166,11 @@ def handshakes_that_stop(options) -> None:
             for _ in range(1_000):
                 crowd.append(socket.create_connection((HOST, cluster.broker.port), 30))
                 crowd[-1].sendall(begun)
-            good.goes_on()
+            good.wait_for_more(100, within=30)
             with writer(cluster, "late") as late:
-                late.goes_on()
+                late.wait_for_more(100, within=30)
             until(60, "all who stopped are cut off", lambda: all(is_closed(one) for one in crowd), pause=1)
-            good.goes_on()
+            good.wait_for_more(100, within=30)
     finally:
         for one in crowd:
             one.close()
@@ -175,16 +191,17 @@ def wrong_passwords(options) -> None:
     """Two thousand for the name of somebody who works meanwhile, and who can still log in."""
     cluster = Closed(options)
     try:
-        with writer(cluster, "victim") as victim, ThreadPoolExecutor(250) as pool:
+        security = new_user(cluster, "victim")
+        with writer(cluster, "victim", security) as victim, ThreadPoolExecutor(250) as pool:
             context = cluster.context({"ca": cluster.operator["ca"]})
             guesses = [pool.submit(guess, cluster.broker.port, context, "victim") for _ in range(2_000)]
-            victim.goes_on()
-            with Writer(cluster, victim.security, "victim") as again:
-                again.goes_on()
+            victim.wait_for_more(100, within=30)
+            with writer(cluster, "victim", security) as again:
+                again.wait_for_more(100, within=30)
                 assert not all(one.done() for one in guesses), "the guesses were over before the good login began"
             codes = {one.result() for one in guesses}
             assert codes == {58}, f"wrong passwords were answered {codes}"
-            victim.goes_on()
+            victim.wait_for_more(100, within=30)
     finally:
         cluster.stop()
 

@@ -3,14 +3,42 @@ package main
 import (
 	"context"
 	"errors"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
+	"github.com/xdg-go/scram"
 )
+
+// saramaScram is the SCRAM implementation that sarama leaves to the application.
+type saramaScram struct{ *scram.ClientConversation }
+
+func (s *saramaScram) Begin(user, password, identity string) error {
+	hash := map[string]scram.HashGeneratorFcn{sha256Name: scram.SHA256, sha512Name: scram.SHA512}[settings["sasl.mechanism"]]
+	s.ClientConversation = must(hash.NewClient(user, password, identity)).NewConversation()
+	return nil
+}
 
 func saramaConfig(c client) *sarama.Config {
 	config := sarama.NewConfig()
-	config.ClientID = c.name
+	config.ClientID, config.Net.TLS.Config = c.name, tlsConfig()
+	config.Net.TLS.Enable = config.Net.TLS.Config != nil
+	config.Producer.Retry.Max = number(settings["retries"], config.Producer.Retry.Max)
+	config.Metadata.Retry.Max = number(settings["retries"], config.Metadata.Retry.Max)
+	login := &config.Net.SASL
+	login.Mechanism, login.User, login.Password = sarama.SASLMechanism(settings["sasl.mechanism"]), settings["sasl.username"], settings["sasl.password"]
+	login.Enable, login.Version = login.Mechanism != "", int16(number(settings["sasl.handshake.version"], 1))
+	config.ApiVersionsRequest = login.Version != sarama.SASLHandshakeV0
+	login.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return &saramaScram{} }
+	user, realm, _ := strings.Cut(settings["sasl.kerberos.principal"], "@")
+	login.GSSAPI = sarama.GSSAPIConfig{AuthType: sarama.KRB5_KEYTAB_AUTH, KeyTabPath: settings["sasl.kerberos.keytab"], KerberosConfigPath: os.Getenv("KRB5_CONFIG"),
+		ServiceName: settings["sasl.kerberos.service.name"], Username: user, Realm: realm, DisablePAFXFAST: true}
+	return config
+}
+
+func saramaProducerConfig(c client) *sarama.Config {
+	config := saramaConfig(c)
 	// sarama requires the other two settings of an idempotent producer.
 	config.Producer.Idempotent, config.Producer.RequiredAcks, config.Net.MaxOpenRequests = true, sarama.WaitForAll, 1
 	config.Producer.Return.Successes = true
@@ -18,7 +46,7 @@ func saramaConfig(c client) *sarama.Config {
 }
 
 func saramaMessage(c client, r record) *sarama.ProducerMessage {
-	message := &sarama.ProducerMessage{Topic: c.topic, Value: sarama.ByteEncoder(r.value)}
+	message := &sarama.ProducerMessage{Topic: c.topic, Value: sarama.ByteEncoder(r.value), Metadata: r.id}
 	if r.key != nil {
 		message.Key = sarama.ByteEncoder(r.key)
 	}
@@ -26,7 +54,7 @@ func saramaMessage(c client, r record) *sarama.ProducerMessage {
 }
 
 func saramaProduce(c client) error {
-	producer, err := sarama.NewAsyncProducer(c.brokers, saramaConfig(c))
+	producer, err := sarama.NewAsyncProducer(c.brokers, saramaProducerConfig(c))
 	if err != nil {
 		return err
 	}
@@ -40,15 +68,15 @@ func saramaProduce(c client) error {
 	for {
 		select {
 		case message := <-producer.Successes():
-			c.reportResult(message.Value.(sarama.ByteEncoder), nil)
+			c.reportResult(message.Metadata.(string), message.Offset, nil)
 		case failure := <-producer.Errors():
-			c.reportResult(failure.Msg.Value.(sarama.ByteEncoder), failure.Err)
+			c.reportResult(failure.Msg.Metadata.(string), -1, failure.Err)
 		}
 	}
 }
 
 func saramaTransact(c client) error {
-	config := saramaConfig(c)
+	config := saramaProducerConfig(c)
 	config.Producer.Transaction.ID = c.name
 	producer, err := sarama.NewSyncProducer(c.brokers, config)
 	if err != nil {
@@ -73,15 +101,15 @@ func saramaTransact(c client) error {
 			err = errors.Join(err, producer.AbortTxn())
 		}
 		for _, message := range messages {
-			c.reportResult(message.Value.(sarama.ByteEncoder), err)
+			c.reportResult(message.Metadata.(string), -1, err)
 		}
 	}
 }
 
 func saramaConsumer(committed bool) func(client) error {
 	return func(c client) error {
-		config := sarama.NewConfig()
-		config.ClientID, config.Consumer.Offsets.Initial = c.name, sarama.OffsetOldest
+		config := saramaConfig(c)
+		config.Consumer.Offsets.Initial = sarama.OffsetOldest
 		if committed {
 			config.Consumer.IsolationLevel = sarama.ReadCommitted
 		}
@@ -106,7 +134,7 @@ func (saramaHandler) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 
 func (h saramaHandler) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	for message := range claim.Messages() {
-		h.report("read", string(message.Value))
+		h.reportRead(message.Partition, message.Offset, message.Value)
 		session.MarkMessage(message, "")
 	}
 	return nil

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import functools
+from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, Producer
 
-from events.clients.protocol import BOOTSTRAP, Record, Sends, report, report_result, serve, start
+from harness.continuous.protocol import BOOTSTRAP, SETTINGS, Record, Sends, report, report_result, serve, start
 
 
 def settings(name: str) -> dict[str, object]:
-    return {"bootstrap.servers": BOOTSTRAP, "client.id": name}
+    return {"bootstrap.servers": BOOTSTRAP, "client.id": name, **SETTINGS}
+
+
+def partition_of(record: Record) -> int:
+    return -1 if record.partition is None else record.partition
 
 
 def poll(name: str, producer: Producer) -> None:
@@ -22,15 +27,15 @@ def poll(name: str, producer: Producer) -> None:
 
 
 def produce(name: str, topic: str, sends: Sends) -> None:
-    def delivered(record: Record, error: object, _message: object) -> None:
-        report_result(name, [record], error)
+    def delivered(record: Record, error: object, message: Any) -> None:
+        report_result(name, [record], error, message.offset())
 
-    producer = Producer(settings(name) | {"enable.idempotence": True})
+    producer = Producer({"enable.idempotence": True, "error_cb": lambda error: report("error", name, error)} | settings(name))
     start(name, poll, producer)
-    for records in sends:
+    for _, records in sends:
         for record in records:
             try:
-                producer.produce(topic, record.value, record.key, on_delivery=functools.partial(delivered, record))
+                producer.produce(topic, record.value, record.key, partition_of(record), on_delivery=functools.partial(delivered, record))
             except (KafkaException, SystemError) as error:
                 report_result(name, [record], error)
 
@@ -38,16 +43,25 @@ def produce(name: str, topic: str, sends: Sends) -> None:
 def transact(name: str, topic: str, sends: Sends) -> None:
     producer = Producer(settings(name) | {"transactional.id": name})
     producer.init_transactions()
-    for records in sends:
+    for command, records in sends:
         try:
             producer.begin_transaction()
             for record in records:
-                producer.produce(topic, record.value, record.key)
+                producer.produce(topic, record.value, record.key, partition_of(record))
+            if command != "send":
+                producer.flush()
+            if command == "abort":
+                raise KafkaException("aborted on request")
+            if command == "hold":
+                report("held", name, "-")
+                next(sends)
             producer.commit_transaction()
             report_result(name, records, None)
         except KafkaException as error:
-            report_result(name, records, error)
-            producer.abort_transaction()
+            try:
+                producer.abort_transaction()
+            finally:
+                report_result(name, records, error)
 
 
 def consume(name: str, topics: list[str], _committed: bool) -> None:
@@ -58,7 +72,7 @@ def consume(name: str, topics: list[str], _committed: bool) -> None:
         if (message := consumer.poll(1)) is None:
             continue
         if not message.error():
-            report("read", name, message.value())
+            report("read", name, message.partition(), message.offset(), message.value())
         elif message.error().fatal():
             raise KafkaException(message.error())
         else:

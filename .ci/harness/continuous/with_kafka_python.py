@@ -1,22 +1,23 @@
 """kafka-python."""
 
 import functools
+from typing import Any
 
 from kafka import KafkaConsumer, KafkaProducer
 from kafka.errors import KafkaError
 
-from events.clients.protocol import BOOTSTRAP, Record, Sends, report, report_result, serve
+from harness.continuous.protocol import Record, Sends, python_settings, report, report_result, serve
 
 
 def produce(name: str, topic: str, sends: Sends) -> None:
-    def acked(record: Record, _metadata: object) -> None:
-        report_result(name, [record], None)
+    def acked(record: Record, metadata: Any) -> None:
+        report_result(name, [record], None, metadata.offset)
 
-    producer = KafkaProducer(bootstrap_servers=BOOTSTRAP.split(","), client_id=name, enable_idempotence=True)
-    for records in sends:
+    producer = KafkaProducer(**python_settings(name), enable_idempotence=True)
+    for _, records in sends:
         for record in records:
             try:
-                future = producer.send(topic, record.value, record.key)
+                future = producer.send(topic, record.value, record.key, partition=record.partition)
                 future.add_callback(functools.partial(acked, record))
                 future.add_errback(functools.partial(report_result, name, [record]))
             except KafkaError as error:
@@ -24,13 +25,13 @@ def produce(name: str, topic: str, sends: Sends) -> None:
 
 
 def transact(name: str, topic: str, sends: Sends) -> None:
-    producer = KafkaProducer(bootstrap_servers=BOOTSTRAP.split(","), client_id=name, transactional_id=name)
+    producer = KafkaProducer(**python_settings(name), transactional_id=name)
     producer.init_transactions()
-    for records in sends:
+    for _, records in sends:
         try:
             producer.begin_transaction()
             for record in records:
-                producer.send(topic, record.value, record.key)
+                producer.send(topic, record.value, record.key, partition=record.partition)
             producer.commit_transaction()
             report_result(name, records, None)
         except KafkaError as error:
@@ -40,9 +41,8 @@ def transact(name: str, topic: str, sends: Sends) -> None:
 
 def consume(name: str, topics: list[str], committed: bool) -> None:
     isolation = "read_committed" if committed else "read_uncommitted"
-    for message in KafkaConsumer(*topics, bootstrap_servers=BOOTSTRAP.split(","), client_id=name, group_id=name, auto_offset_reset="earliest",
-                                 isolation_level=isolation):
-        report("read", name, message.value)
+    for message in KafkaConsumer(*topics, **python_settings(name), group_id=name, auto_offset_reset="earliest", isolation_level=isolation):
+        report("read", name, message.partition, message.offset, message.value)
 
 
 serve(produce, transact, consume)

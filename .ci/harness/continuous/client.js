@@ -1,13 +1,18 @@
-// kafkajs and @platformatic/kafka behind the protocol of protocol.py: node client.js LIBRARY DIRECTORY BOOTSTRAP
+// kafkajs and @platformatic/kafka behind the protocol of protocol.py: node client.js LIBRARY DIRECTORY BOOTSTRAP SETTING..
 'use strict';
 
+const { readFileSync } = require('node:fs');
 const { createRequire } = require('node:module');
 const readline = require('node:readline');
 const { inspect } = require('node:util');
 
-const [libraryName, directory, bootstrap] = process.argv.slice(2);
+const [libraryName, directory, bootstrap, ...given] = process.argv.slice(2);
 const modules = createRequire(directory + '/');
 const brokers = bootstrap.split(',');
+const settings = Object.fromEntries(given.map(word => word.split(/=(.*)/)));
+const file = name => settings[name] && readFileSync(settings[name]);
+const tls = settings['ssl.ca.location'] && { ca: file('ssl.ca.location'), cert: file('ssl.certificate.location'), key: file('ssl.key.location') };
+const sasl = settings['sasl.mechanism'] && { mechanism: settings['sasl.mechanism'], username: settings['sasl.username'], password: settings['sasl.password'] };
 
 const report = (...words) => console.log(words.join(' ').replaceAll('\n', ' '));
 const describe = error => [error.message, ...[error.cause, error.errors?.at(-1)].filter(Boolean).map(describe)].join(': ');
@@ -25,7 +30,9 @@ async function commitOrAbort(transaction, request) {
 // In both libraries, `producer` returns a function that sends records, and `consume` is rejected when the consumer stops.
 function kafkajs() {
   const { Kafka, logLevel } = modules('kafkajs');
-  const client = clientId => new Kafka({ clientId, brokers, logLevel: logLevel.WARN, logCreator: () => entry => console.error(JSON.stringify(entry)) });
+  const client = clientId => new Kafka({
+    clientId, brokers, ssl: tls, sasl, logLevel: logLevel.WARN, logCreator: () => entry => console.error(JSON.stringify(entry)),
+  });
   return {
     async producer(name, topic, transactional) {
       const producer = client(name).producer({ idempotent: true, maxInFlightRequests: 1, ...(transactional && { transactionalId: name }) });
@@ -38,7 +45,7 @@ function kafkajs() {
       await consumer.subscribe({ topics, fromBeginning: true });
       await new Promise((_, reject) => {
         consumer.on(consumer.events.CRASH, ({ payload }) => (payload.restart ? report('error', name, describe(payload.error)) : reject(payload.error)));
-        consumer.run({ eachMessage: async ({ message }) => report('read', name, message.value) }).catch(reject);
+        consumer.run({ eachMessage: async ({ partition, message }) => report('read', name, partition, message.offset, message.value) }).catch(reject);
       });
     },
   };
@@ -46,18 +53,21 @@ function kafkajs() {
 
 function platformatic() {
   const { Consumer, Producer } = modules('@platformatic/kafka');
+  const connection = { bootstrapBrokers: brokers, ...(tls && { tls }), ...(sasl && { sasl }) };
   return {
     async producer(name, topic, transactional) {
-      const producer = new Producer({ clientId: name, bootstrapBrokers: brokers, idempotent: true, ...(transactional && { transactionalId: name }) });
+      const producer = new Producer({ clientId: name, ...connection, idempotent: true, ...(transactional && { transactionalId: name }) });
       return async records => {
         const request = { messages: records.map(record => ({ topic, ...record })) };
         return transactional ? commitOrAbort(await producer.beginTransaction(), request) : producer.send(request);
       };
     },
     async consume(name, topics) {
-      const consumer = new Consumer({ clientId: name, groupId: name, bootstrapBrokers: brokers });
+      const consumer = new Consumer({ clientId: name, groupId: name, ...connection });
       consumer.on('error', error => report('error', name, describe(error)));
-      for await (const message of await consumer.consume({ topics, mode: 'committed', fallbackMode: 'earliest' })) report('read', name, message.value);
+      for await (const message of await consumer.consume({ topics, mode: 'committed', fallbackMode: 'earliest' })) {
+        report('read', name, message.partition, message.offset, message.value);
+      }
       throw new Error('the stream ended');
     },
   };
@@ -69,17 +79,17 @@ const library = { kafkajs, platformatic }[libraryName]();
 const producers = new Map();
 
 function parseRecord(word) {
-  const [key, value] = word.split('=');
-  return { key: key ? Buffer.from(key) : undefined, value: Buffer.from(value) };
+  const [id, , key, value] = word.split(',');
+  return { id, message: { key: key ? Buffer.from(key) : undefined, value: value ? Buffer.from(value) : null } };
 }
 
 async function sendInTurn(name, records) {
   const send = await producers.get(name);
   try {
-    await send(records);
-    for (const { value } of records) report('acked', name, value);
+    if (records.length) await send(records.map(record => record.message));
+    for (const { id } of records) report('acked', name, id, -1);
   } catch (error) {
-    for (const { value } of records) report('failed', name, value, describe(error));
+    for (const { id } of records) report('failed', name, id, describe(error));
   }
   return send;
 }
