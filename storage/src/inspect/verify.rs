@@ -386,8 +386,14 @@ impl Verifier<'_> {
         let path = self.ledger_path(image, known);
         let gone = self.gone.get(&image.key);
         let missing = |path: &Path| !self.dir.fs.exists(path);
-        if gone.is_some_and(|g| g.takes(known)) && missing(&path) {
+        let is_dropped = gone.is_some_and(|g| g.takes(known));
+        if is_dropped && missing(&path) {
             return;
+        }
+        // Recovery requires the file even if the segment has no payload whose check would report it.
+        let log_path = path.with_extension("log");
+        if known.bytes == 0 && !is_dropped && missing(&log_path) {
+            (self.tell)(Finding::damage(&log_path, 0, "the file is missing"));
         }
         let Some(reader) = self.tell_if(self.dir.segment(&path)) else {
             return;

@@ -5,7 +5,7 @@ use crate::common::damage::{Files, SEEDS, apply, damage, disk_of, files_of, made
 use crate::common::{ROOT, append_one, key, log_options, open, read};
 use logd_storage::inspect::{Change, Directory, Finding, IfRunning, Place, Severity, Verified};
 use logd_storage::vfs::{SimFs, Vfs};
-use logd_storage::{Disk, OpenError};
+use logd_storage::{Disk, Entry, EntryId, Kind, OpenError};
 use proptest::prelude::*;
 use std::path::Path;
 use std::sync::Arc;
@@ -168,6 +168,30 @@ fn reads_whole(files: &Files) -> bool {
         let log = disk.open_log(key, log_options());
         log.is_ok_and(|log| read(&log).is_ok())
     })
+}
+
+#[test]
+fn a_missing_log_file_of_a_segment_without_records_is_found() {
+    let fs = SimFs::new(1);
+    let disk = open(&fs).unwrap();
+    let blank = Entry {
+        id: EntryId { term: 1, index: 0 },
+        kind: Kind::Control(0),
+        base_offset: 0,
+        records: 0,
+        max_timestamp: -1,
+        head: Default::default(),
+        body: Default::default(),
+    };
+    let log = disk.open_log(key(0), log_options()).unwrap();
+    log.append(vec![blank], Box::new(|_| {})).unwrap();
+    disk.close().unwrap();
+    let mut files = files_of(&fs);
+    assert!(damages(&verify(&disk_of(&files)).1).is_empty());
+    files.retain(|path, _| path.extension() != Some("log".as_ref()));
+    assert!(!reads_whole(&files));
+    let (_, findings) = verify(&disk_of(&files));
+    assert_eq!(damages(&findings).len(), 1, "{findings:?}");
 }
 
 proptest! {
