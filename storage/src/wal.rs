@@ -122,7 +122,7 @@ struct SpareFile {
     written_bytes: u64,
 }
 
-/// What the committer and the keeper, which prepares files, both need.
+/// The WAL directory, shared by the committer and the maintenance thread, which prepares files.
 #[derive(Debug)]
 pub(crate) struct WalFolder {
     pub fs: Arc<dyn Vfs>,

@@ -17,10 +17,11 @@ pub(crate) struct UsedWalFile {
     pub bytes: u64,
 }
 
+#[cfg_attr(debug_assertions, derive(Debug))]
 struct PooledFiles {
     /// In order, the one being written last.
     used: VecDeque<UsedWalFile>,
-    /// The highest number that was ever among them.
+    /// The highest number that was ever in use.
     newest: u64,
     prepared: Option<WalFile>,
     /// The last is used first. Those with unwritten blocks are at the front.
@@ -42,6 +43,8 @@ impl PooledFiles {
                 written_bytes,
             },
         );
+        #[cfg(debug_assertions)]
+        self.check_invariants();
     }
 
     fn name_spare(&mut self, folder: &WalFolder) -> PathBuf {
@@ -49,6 +52,31 @@ impl PooledFiles {
         folder
             .dir
             .join(format!("{:020}.spare", self.next_spare - 1))
+    }
+
+    /// Takes time in proportion to the number of files, but the pool changes only a few times for each WAL file.
+    #[cfg(debug_assertions)]
+    fn check_invariants(&self) {
+        let used = self.used.iter().map(|file| file.number);
+        assert!(
+            used.is_sorted_by(|a, b| a < b)
+                && self.used.back().is_none_or(|f| f.number == self.newest),
+            "WAL files are used and recycled in the order of their numbers: {self:?}"
+        );
+        let prepared = self.prepared.as_ref().map(|file| file.number);
+        assert!(
+            prepared.is_none_or(|number| number > self.newest),
+            "the prepared WAL file follows all that were written: {self:?}"
+        );
+        assert!(
+            prepared.unwrap_or(self.newest) < self.next_number,
+            "no WAL file number is assigned twice: {self:?}"
+        );
+        let mut paths = std::collections::HashSet::new();
+        assert!(
+            self.spares.iter().all(|spare| paths.insert(&spare.path)),
+            "each spare WAL file has a name of its own: {self:?}"
+        );
     }
 }
 
@@ -64,16 +92,21 @@ impl WalFilePool {
         used: Vec<UsedWalFile>,
         spares: Vec<PathBuf>,
     ) -> Self {
+        // Spares of earlier runs keep their names, and a rename onto one of them would delete it.
+        let spare_numbers = spares.iter().filter_map(|path| spare_number(path));
+        let next_spare = spare_numbers.fold(next_number, |next, taken| next.max(taken + 1));
         let spares = spares.into_iter().map(|path| written_spare(&folder, path));
-        let files = Mutex::new(PooledFiles {
+        let files = PooledFiles {
             newest: used.last().map_or(0, |file| file.number),
             used: used.into(),
             prepared: None,
             spares: spares.collect(),
             next_number,
-            // Spares of earlier starts keep their names, which have lower numbers.
-            next_spare: next_number,
-        });
+            next_spare,
+        };
+        #[cfg(debug_assertions)]
+        files.check_invariants();
+        let files = Mutex::new(files);
         Self { folder, files }
     }
 
@@ -114,6 +147,8 @@ impl WalFilePool {
         }
         files.newest = number;
         files.used.push_back(UsedWalFile { number, bytes });
+        #[cfg(debug_assertions)]
+        files.check_invariants();
         Ok(file)
     }
 
@@ -141,6 +176,8 @@ impl WalFilePool {
             // The next start finds it.
             Err(_) => {}
         }
+        #[cfg(debug_assertions)]
+        files.check_invariants();
         renamed
     }
 
@@ -158,12 +195,12 @@ impl WalFilePool {
         };
         let free = self.folder.fs.free_space(&self.folder.dir);
         if spare.is_none() && free.is_ok_and(|(free, _)| free < self.folder.file_bytes) {
-            // To try would take all that is left, if only for a moment, and others need some of it.
+            // An attempt would briefly take all the free space, and other writers need some of it.
             return Err(io::ErrorKind::StorageFull.into());
         }
         let prepared = self.folder.prepare(number, spare.as_ref(), Some(scheduler));
         let mut files = self.files.lock();
-        match prepared {
+        let outcome = match prepared {
             // The committer has already used a higher number: groups in this file would be read out of
             // order.
             Ok(file) if files.newest > number => retire(&self.folder, &mut files, &file),
@@ -175,7 +212,10 @@ impl WalFilePool {
                 keep_spare(&self.folder, &mut files, spare);
                 Err(e)
             }
-        }
+        };
+        #[cfg(debug_assertions)]
+        files.check_invariants();
+        outcome
     }
 
     /// Files below `first_needed` become spares, at most `spares_max`. The rest goes to `remove`, and so do
@@ -213,6 +253,8 @@ impl WalFilePool {
             files
                 .spares
                 .extend(spare.map(|path| written_spare(&self.folder, path)));
+            #[cfg(debug_assertions)]
+            files.check_invariants();
         }
     }
 
@@ -234,6 +276,12 @@ impl WalFilePool {
     }
 }
 
+/// `None` for a number that no run can have reached, and that would overflow when counted on.
+fn spare_number(path: &Path) -> Option<u64> {
+    let number: i64 = path.file_stem()?.to_str()?.parse().ok()?;
+    number.try_into().ok()
+}
+
 fn prepare_next(folder: &WalFolder, files: &mut PooledFiles) -> io::Result<WalFile> {
     let spare = files.spares.pop();
     let prepared = folder.prepare(files.next_number, spare.as_ref(), None);
@@ -244,10 +292,12 @@ fn prepare_next(folder: &WalFolder, files: &mut PooledFiles) -> io::Result<WalFi
     prepared
 }
 
-/// After an attempt that failed: it may have had to remove the file.
+/// Returns a spare to the pool after a failed preparation, unless that had to remove it.
 fn keep_spare(folder: &WalFolder, files: &mut PooledFiles, spare: Option<SpareFile>) {
     let spare = spare.filter(|spare| folder.fs.exists(&spare.path));
     files.spares.extend(spare);
+    #[cfg(debug_assertions)]
+    files.check_invariants();
 }
 
 /// A file that was in use. For one of an earlier run that is only likely, which affects no more than its speed.
@@ -291,7 +341,7 @@ mod tests {
         }
     }
 
-    /// What the keeper and the committer do for a next file.
+    /// The maintenance thread and the committer each try to get the next file.
     fn both_try(folder: &Arc<WalFolder>, pool: &WalFilePool) -> [io::Error; 2] {
         let mut wal = Wal::new(folder.clone(), 1);
         let ahead = pool.prepare_ahead(&idle()).unwrap_err();
@@ -299,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_finds_no_room_keeps_none() {
+    fn a_file_that_does_not_fit_is_removed() {
         let fs = SimFs::new(1);
         let folder = Arc::new(folder(Arc::new(fs.clone())));
         let pool = WalFilePool::new(folder.clone(), 1, Vec::new(), Vec::new());
@@ -362,6 +412,59 @@ mod tests {
         pool.prepare_ahead(&idle()).unwrap();
         assert!(!next_is_unwritten(), "the replaced file is zeroed now");
         assert_eq!(folder.fs.read_dir(&folder.dir).unwrap().len(), 3);
+    }
+
+    #[test]
+    fn a_new_spare_does_not_replace_one_of_an_earlier_run() {
+        let fs = SimFs::new(1);
+        let folder = Arc::new(folder(Arc::new(fs.clone())));
+        let (mut used, mut spares) = (Vec::new(), Vec::new());
+        // The second run recycles more files than it starts, so its spares have numbers above all WAL files.
+        for (next_number, new_files, first_needed) in [(1, 4, 1), (5, 0, 3), (5, 0, 5)] {
+            let pool = WalFilePool::new(folder.clone(), next_number, used, spares);
+            for _ in 0..new_files {
+                pool.take_file(100).unwrap();
+            }
+            pool.recycle(first_needed, 4, |_| unreachable!()).unwrap();
+            let files = pool.files.lock();
+            used = files.used.iter().copied().collect();
+            spares = files.spares.iter().map(|s| s.path.clone()).collect();
+        }
+        assert_eq!((fs.files().len(), spares.len()), (4, 4));
+    }
+
+    #[cfg(debug_assertions)]
+    fn check_after(bug: fn(&mut PooledFiles)) {
+        let folder = Arc::new(folder(Arc::new(SimFs::new(1))));
+        let pool = WalFilePool::new(folder, 1, Vec::new(), Vec::new());
+        for _ in 0..2 {
+            pool.take_file(100).unwrap();
+        }
+        pool.prepare_ahead(&idle()).unwrap();
+        let mut files = pool.files.lock();
+        bug(&mut files);
+        files.check_invariants();
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "in the order of their numbers")]
+    fn recycling_the_newest_file_is_detected() {
+        check_after(|files| _ = files.used.pop_back());
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "follows all that were written")]
+    fn an_overtaken_prepared_file_is_detected() {
+        check_after(|files| files.prepared.as_mut().unwrap().number = 1);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "assigned twice")]
+    fn a_reused_file_number_is_detected() {
+        check_after(|files| files.next_number -= 1);
     }
 
     #[test]
