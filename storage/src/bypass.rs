@@ -37,7 +37,7 @@ pub(crate) fn enqueue(log: &Arc<LogInner>, state: &mut State, staged: Vec<Staged
     let is_idle = is_durable(engine, state);
     let is_large = state.backlog.count_bytes(bytes, is_idle) >= engine.options.placed_bytes_min;
     if state.backlog.is_empty() && !(is_large && engine.places()) && !log.is_heavy() {
-        return state.number(engine.queue.push(staged));
+        return state.set_last_op(engine.queue.push(staged));
     }
     state.unsaved = true;
     let staged = staged.into_iter().map(|one| one.with_log(()));

@@ -279,10 +279,7 @@ fn note_durable(first_op: u64, staged: &[Staged]) {
         let next = staged.get(at + 1);
         let same = next.is_some_and(|n| Arc::ptr_eq(&n.log, &one.log) && id_of(n).is_some());
         if let (Some(id), false) = (id_of(one), same) {
-            one.log
-                .state
-                .lock()
-                .became_durable(id, first_op + at as u64);
+            one.log.state.lock().mark_durable(id, first_op + at as u64);
         }
     }
 }

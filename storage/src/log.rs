@@ -12,6 +12,8 @@ pub(crate) mod base;
 pub(crate) mod files;
 pub(crate) mod import;
 pub(crate) mod inner;
+#[cfg(debug_assertions)]
+mod invariants;
 mod new_files;
 pub(crate) mod read;
 pub(crate) mod rewrite;
@@ -68,7 +70,7 @@ impl LogInner {
         self.release_backlog(state);
         let staged = self.stage(operation, dropped, done);
         let op = self.engine.queue.push([staged]);
-        state.number(op);
+        state.set_last_op(op);
     }
 
     /// An operation that may drop segments or end the growing one; `describe` makes the operation
@@ -90,6 +92,8 @@ impl LogInner {
                 return self.noted(Err(error)).map_err(WriteError::from);
             }
         };
+        #[cfg(debug_assertions)]
+        state.check_all_invariants();
         let operation = describe(&state);
         self.submit(&mut state, operation, dropped, done);
         drop(state);

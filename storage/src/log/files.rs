@@ -129,6 +129,7 @@ impl Log {
         let (segments, terms) =
             decode_base(offer).ok_or(FilesError::Offer("it does not decode"))?;
         check_offer(&segments)?;
+        check_within_snapshot(&segments, &terms, upto)?;
         Ok(Incoming {
             log: self.clone(),
             upto,
@@ -213,6 +214,22 @@ fn check_offer(segments: &[SegmentImage]) -> Result<(), FilesError> {
     } else {
         Err(FilesError::Offer("its segments do not follow each other"))
     }
+}
+
+/// The Raft log continues after `upto`, so the offer must not describe later entries.
+fn check_within_snapshot(
+    segments: &[SegmentImage],
+    terms: &[TermStart],
+    upto: EntryId,
+) -> Result<(), FilesError> {
+    if !terms.is_sorted_by(|a, b| a.index < b.index) {
+        return Err(FilesError::Offer("its terms are out of order"));
+    }
+    let last_entry = segments.last().map(|segment| segment.last.index);
+    if last_entry.max(terms.last().map(|term| term.index)) > Some(upto.index) {
+        return Err(FilesError::Offer("it reaches beyond its snapshot"));
+    }
+    Ok(())
 }
 
 /// Files of an offer as they arrive. If this is dropped before they are installed, they are

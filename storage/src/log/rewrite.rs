@@ -203,6 +203,8 @@ impl Rewriter {
             return Err(RewriteError::Changed);
         }
         let dropped = state.rewrite(&new).ok_or(RewriteError::Changed)?;
+        #[cfg(debug_assertions)]
+        state.check_all_invariants();
         let operation = Operation::Rewrite(encode_segment(&new));
         inner.submit(&mut state, operation, dropped, done);
         drop(state);

@@ -1,11 +1,10 @@
 //! What a log holds, and how each operation changes it: the same code live and in recovery.
 //!
-//! A log is a base and, above it, the Raft log. The base is what is left of entries that were purged: whole
-//! segments, found by offset alone. `segments` and everything that goes by index is the Raft log's.
-//! Promise: rows are dense from `first_index` to the last entry; an entry that is not in its segment's
-//! files yet is in the tail. Nothing here writes: operations name the segments that they drop.
-//! Invariant: the base is never truncated; it ends where the Raft log starts, or before.
-//! Not here: the write-ahead log, locks, threads.
+//! A log consists of a base and, above it, the Raft log. The base holds the records of purged entries, in whole segments
+//! that are searched by offset. It is never truncated. `segments` and all lookups by index belong to the Raft log, which
+//! has no gaps. An entry stays in the tail at least until its segment's files have it. `invariants` asserts these facts.
+//!
+//! This module does no writes and takes no locks. An operation returns the segments that it drops.
 
 use crate::bypass::backlog::Backlog;
 use crate::error::{AppendError, Damage, ReadError};
@@ -17,11 +16,11 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// How a log's segments are cut.
+/// When a log rolls a new segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogOptions {
     pub segment_bytes: u32,
-    /// A segment takes no record this much younger than its first one.
+    /// A record that is this much newer than a segment's first one starts a new segment.
     pub segment_ms: Option<i64>,
 }
 
@@ -61,10 +60,11 @@ pub struct Captured {
     pub state: Bytes,
 }
 
-/// What of a segment is present. Its files may hold more: rows cut off, or not copied yet.
+/// The part of a segment that belongs to the log. Its files may also hold truncated entries, or lack uncopied ones.
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
     pub file: Arc<SegmentFile>,
+    /// The number of entries in the segment index.
     pub rows: u64,
     pub bytes: u64,
     pub last: EntryId,
@@ -109,7 +109,7 @@ impl Segment {
         self.file.seal(self.rows);
     }
 
-    fn takes(&self, length: u32, max_timestamp: i64, options: &LogOptions) -> bool {
+    fn accepts(&self, length: u32, max_timestamp: i64, options: &LogOptions) -> bool {
         let too_long =
             self.bytes > 0 && self.bytes + u64::from(length) > u64::from(options.segment_bytes);
         let too_old = options.segment_ms.is_some_and(|ms| {
@@ -141,7 +141,7 @@ pub(crate) struct TailEntry {
     pub body: Bytes,
 }
 
-/// Segments whose files go when the operation that dropped them is durable.
+/// Segments whose files are deleted once the operation that dropped them is durable.
 pub(crate) type Dropped = Vec<Arc<SegmentFile>>;
 
 #[derive(Debug)]
@@ -177,7 +177,7 @@ pub(crate) struct State {
     pub truncated_op: u64,
     /// The current operation removed entries: `truncated_op` will be set to its number.
     pub truncating: bool,
-    /// Something changed that the last checkpoint does not know.
+    /// The state has changed since the last checkpoint.
     pub unsaved: bool,
 }
 
@@ -241,7 +241,7 @@ impl State {
         base.unwrap_or(self.start_offset)
     }
 
-    /// The base's and the Raft log's.
+    /// The segments of the base, then those of the Raft log.
     pub fn all_segments(&self) -> impl Iterator<Item = &Segment> {
         self.base.iter().chain(&self.segments)
     }
@@ -268,7 +268,7 @@ impl State {
         self.tail.front().map(|t| t.row.index)
     }
 
-    /// The row of an entry that is present; damage in the ledger is the only error.
+    /// The index entry of an entry that is present. Fails only if the segment index is corrupt.
     pub fn row(&self, index: u64) -> Result<Option<Row>, ReadError> {
         let present = index >= self.first_index()
             && self.has_entries()
@@ -317,35 +317,42 @@ impl State {
         let length = entry_length(entry);
         self.segments
             .last()
-            .is_none_or(|s| !s.takes(length, entry.max_timestamp, &self.options))
+            .is_none_or(|s| !s.accepts(length, entry.max_timestamp, &self.options))
     }
 
-    /// Ends the growing segment, if there is one, and says which.
+    /// Seals the active segment, if there is one, and returns it.
     pub fn seal(&mut self) -> Option<Arc<SegmentFile>> {
-        let growing = self.segments.last_mut().filter(|s| !s.sealed)?;
-        growing.seal();
-        Some(growing.file.clone())
+        let active = self.segments.last_mut().filter(|s| !s.sealed)?;
+        active.seal();
+        let file = active.file.clone();
+        #[cfg(debug_assertions)]
+        self.check_invariants();
+        Some(file)
     }
 
-    /// Gives the state the number of the operation that was just done to it.
-    pub fn number(&mut self, op: u64) {
+    /// Records the number of the operation that was just applied.
+    pub fn set_last_op(&mut self, op: u64) {
         self.last_op = op;
         self.unsaved = true;
         if std::mem::take(&mut self.truncating) {
             self.truncated_op = op;
         }
+        #[cfg(debug_assertions)]
+        self.check_invariants();
     }
 
-    /// An entry staged as `op` is durable.
-    pub fn became_durable(&mut self, id: EntryId, op: u64) {
-        let news = op > self.truncated_op && self.durable.is_none_or(|d| d.index < id.index);
-        if news {
+    /// Records that the entry of operation `op` is durable, unless it has been truncated since.
+    pub fn mark_durable(&mut self, id: EntryId, op: u64) {
+        let advances = op > self.truncated_op && self.durable.is_none_or(|d| d.index < id.index);
+        if advances {
             self.durable = Some(id);
         }
+        #[cfg(debug_assertions)]
+        self.check_invariants();
     }
 
-    /// Takes a checked entry into the tail; `file` is the segment it starts, if it starts one. `length` is what it takes
-    /// there, whether its payload is here or not.
+    /// Appends a validated entry to the tail. `file` is the segment that it starts, if any. `length` is its size in the
+    /// segment, even if its payload has bypassed the WAL and is not in memory.
     pub fn push(
         &mut self,
         entry: &Entry,
@@ -400,6 +407,8 @@ impl State {
         self.last = Some(row.id());
         self.end_offset = row.end_offset();
         self.tail.push_back(staged);
+        #[cfg(debug_assertions)]
+        self.check_invariants();
         &self.tail[self.tail.len() - 1]
     }
 
@@ -415,9 +424,11 @@ impl State {
         if self.tail.is_empty() {
             self.tail.shrink_to_fit();
         }
+        #[cfg(debug_assertions)]
+        self.check_invariants();
     }
 
-    /// Keeps the entries up to `keep`. The segment that is cut goes on in a successor.
+    /// Keeps the entries up to `keep`. A segment that loses entries is sealed.
     ///
     /// Replay passes the `end_offset` that its operation recorded: a later operation may have removed the
     /// files by which it was found.
@@ -461,7 +472,7 @@ impl State {
         if let Some(cut) = self.segments.last_mut()
             && cut.last.index > keep
         {
-            // Sealed by what was staged for it, not by what stays: late copies must still fit.
+            // It is sealed at its length before the truncation, because queued copies must still fit.
             cut.seal();
             cut.rows = keep - cut.file.base_index + 1;
             cut.bytes = bytes;
@@ -522,7 +533,7 @@ impl State {
         }
     }
 
-    /// Hides entries up to `upto`; segments that hold nothing else go. Replay passes the `start_offset`
+    /// Purges entries up to `upto`, and drops the segments that hold no others. Replay passes the `start_offset`
     /// that its operation recorded, as with [`Self::truncate`].
     pub fn purge(
         &mut self,
@@ -566,7 +577,7 @@ impl State {
 
     /// True if nothing of the log stays when a snapshot up to `upto` is put below it.
     pub fn replaced_by(&self, upto: EntryId) -> Result<bool, ReadError> {
-        // The last purged entry matches too: it has no row any more, but the log continues from it.
+        // The last purged entry matches too: it has no index entry any more, but the log continues from it.
         let ours = self.fenced.is_none()
             && (self.purged == Some(upto) || self.row(upto.index)?.is_some_and(|r| r.id() == upto));
         // Without a floor no records are kept, so a snapshot at the log's last entry replaces all
@@ -596,7 +607,7 @@ impl State {
     }
 }
 
-/// What an entry takes in its segment.
+/// The size of an entry in its segment.
 pub(crate) fn entry_length(entry: &Entry) -> u32 {
     match entry.kind {
         Kind::Data => (entry.head.len() + entry.body.len()) as u32,

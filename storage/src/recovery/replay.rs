@@ -74,6 +74,8 @@ impl<'a> Replay<'a> {
         let short = states.iter().flat_map(short_files).collect();
         let mut logs = Logs::new();
         for state in states {
+            #[cfg(debug_assertions)]
+            state.check_all_invariants();
             logs.insert(state.key, LogInner::new(engine.clone(), state));
         }
         Self {
@@ -91,6 +93,10 @@ impl<'a> Replay<'a> {
 
     /// Returns the logs, and the bytes that were replayed.
     pub fn finish(mut self) -> Result<(Logs, u64), OpenError> {
+        #[cfg(debug_assertions)]
+        for log in self.logs.values() {
+            log.state.lock().check_all_invariants();
+        }
         if self.may_have_extents {
             self.placed.settle(self.workers, &self.logs)?;
         }
@@ -198,7 +204,7 @@ impl<'a> Replay<'a> {
         engine
             .copies
             .push(dropped.into_iter().map(Job::Drop).collect());
-        state.number(op);
+        state.set_last_op(op);
         Ok(())
     }
 

@@ -179,19 +179,31 @@ fn an_offer_that_makes_no_sense_is_refused() {
         log.incoming(upto, &flood.into()),
         Err(FilesError::Offer(_))
     ));
+    let earlier = EntryId {
+        index: upto.index - 1,
+        ..upto
+    };
+    assert!(matches!(
+        log.incoming(earlier, out.offer()),
+        Err(FilesError::Offer("it reaches beyond its snapshot"))
+    ));
+    // The offer ends with its last term's index and offset.
+    let mut late_term = out.offer().to_vec();
+    let at = late_term.len() - 16;
+    late_term[at..at + 8].copy_from_slice(&(upto.index + 1).to_le_bytes());
+    assert!(matches!(
+        log.incoming(upto, &late_term.into()),
+        Err(FilesError::Offer("it reaches beyond its snapshot"))
+    ));
     let nowhere = Want {
         segment: 9_999,
         part: Part::Ledger,
         position: 0,
     };
     assert!(out.piece(nowhere, 1).is_err());
-    let inside = EntryId {
-        index: upto.index - 1,
-        ..upto
-    };
     // Rewritten or not, the base is not cut.
     assert!(matches!(
-        log.outgoing(inside, 23),
+        log.outgoing(earlier, 23),
         Err(FilesError::Outdated { .. })
     ));
 }
