@@ -710,5 +710,43 @@ fn decode(mut state: Bytes) -> io::Result<(i64, i64, ProducerStates, Transaction
         STATE_VERSION => TransactionStates::default(),
         _ => TransactionStates::decode(&mut state).ok_or_else(damaged)?,
     };
+    if transactions
+        .open()
+        .any(|(_, first)| first >= high_watermark)
+    {
+        let why = "a partition's captured state has a transaction that begins above its records";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    }
     Ok((high_watermark, log_start, producers, transactions))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::transactions_tests::{PLAIN, end, read_all, records};
+
+    #[tokio::test]
+    async fn a_committed_read_stops_at_an_open_transaction_that_the_state_lacks() {
+        let (_dir, partition) = crate::test_support::open().await;
+        records(&partition, PLAIN, -1, &[1]).await;
+        let began = records(&partition, 7, 0, &[2]).await;
+        records(&partition, PLAIN, -1, &[3]).await;
+        let first_open = &partition.replica.progress.first_open;
+        first_open.store(i64::MAX, Ordering::Release);
+        assert_eq!(partition.offsets().last_stable, 3);
+        assert_eq!(read_all(&partition, 0, 1 << 20).await, (vec![1], began));
+        end(&partition, 7, true).await;
+        assert_eq!(read_all(&partition, 0, 1 << 20).await.0, [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_stored_transaction_must_begin_below_the_high_watermark() {
+        let (producers, mut transactions) =
+            (ProducerStates::default(), TransactionStates::default());
+        transactions.wrote(7, 10);
+        let reload =
+            |high_watermark| decode(encode(None, high_watermark, 0, &producers, &transactions));
+        assert!(reload(11).is_ok());
+        assert_eq!(reload(10).unwrap_err().kind(), io::ErrorKind::InvalidData);
+    }
 }

@@ -138,6 +138,32 @@ struct TermProgress {
     inherited_isr: (u64, Vec<DiskId>),
 }
 
+#[cfg(debug_assertions)]
+impl TermProgress {
+    /// `reported` is the result of the sample that `leader` has just taken.
+    fn check_invariants(&self, leader: DiskId, reported: &BTreeMap<DiskId, SyncState>) {
+        for (at, FollowerProgress { disk, sync }) in self.followers.iter().enumerate() {
+            assert!(
+                *disk != leader && self.followers[..at].iter().all(|f| f.disk != *disk),
+                "a leader tracks each follower once, and not itself: {disk:?}"
+            );
+            sync.check_invariants();
+        }
+        assert!(
+            reported.get(&leader) == Some(&SyncState::CaughtUp),
+            "a leader is in its own ISR: {reported:?}"
+        );
+        let (term, isr) = &self.inherited_isr;
+        assert!(
+            self.term != Some(*term)
+                || reported
+                    .iter()
+                    .all(|(disk, state)| *state != SyncState::Inherited || isr.contains(disk)),
+            "only a member of the previous ISR inherits its place: {reported:?} after {isr:?}"
+        );
+    }
+}
+
 /// Shared by a group and its replication tasks.
 pub struct ReplicationProgress {
     /// Set once the group's core has started.
@@ -237,6 +263,8 @@ impl ReplicationProgress {
             }
             members.sync.insert(disk, state);
         }
+        #[cfg(debug_assertions)]
+        current.check_invariants(metrics.id, &members.sync);
         members
     }
 
@@ -307,6 +335,10 @@ impl ReplicationProgress {
         self.flow(disk).unwrap_or_else(|| {
             let (flow, mut flows) = (Arc::default(), self.flows.lock());
             flows.retain(|(_, flow)| flow.strong_count() > 0);
+            debug_assert!(
+                flows.iter().all(|(to, _)| *to != disk),
+                "all tasks that send to a follower share one flow control state"
+            );
             flows.push((disk, Arc::downgrade(&flow)));
             flow
         })
@@ -368,5 +400,49 @@ mod tests {
         let remaining =
             [99, 100, 104, 118, 120].map(|matched| bytes_after(&segments, 101, matched));
         assert_eq!(remaining, [1_057, 1_050, 650, 10, 0]);
+    }
+
+    /// Checks leader 1 of term 5, which has inherited an ISR without disk 3, with these followers.
+    #[cfg(debug_assertions)]
+    fn check(followers: &[(DiskId, SyncState)], connection: Option<u64>) {
+        let sample = FollowerSample {
+            commit_index: 10,
+            matched: Some(9),
+            connection,
+        };
+        let track = |&(disk, state)| FollowerProgress {
+            disk,
+            sync: SyncTracker::new(state, sample),
+        };
+        let progress = TermProgress {
+            term: Some(5),
+            followers: followers.iter().map(track).collect(),
+            inherited_isr: (5, vec![1, 2]),
+            ..TermProgress::default()
+        };
+        let mut reported = BTreeMap::from([(1, SyncState::CaughtUp)]);
+        reported.extend(followers.iter().copied());
+        progress.check_invariants(1, &reported);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "each follower once")]
+    fn a_follower_that_is_tracked_twice_is_detected() {
+        check(&[(2, SyncState::Lagging); 2], Some(1));
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "can take no records")]
+    fn a_disconnected_member_of_the_isr_is_detected() {
+        check(&[(2, SyncState::Lagging)], None);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "inherits its place")]
+    fn an_isr_that_grows_by_an_election_is_detected() {
+        check(&[(3, SyncState::Inherited)], Some(1));
     }
 }

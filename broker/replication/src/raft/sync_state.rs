@@ -84,6 +84,21 @@ impl SyncTracker {
         self.state
     }
 
+    /// The facts that hold after each [`Self::update`].
+    #[cfg(debug_assertions)]
+    pub fn check_invariants(&self) {
+        let sample = self.previous;
+        assert!(
+            self.state == SyncState::OutOfSync || sample.connection.is_some(),
+            "a follower that can take no records is out of sync: {self:?}"
+        );
+        assert!(
+            self.awaited
+                .is_none_or(|(index, _)| sample.matched < Some(index)),
+            "lag counts only from an entry that the follower lacks: {self:?}"
+        );
+    }
+
     /// The follower was not in the previous leader's ISR.
     pub fn disinherit(&mut self) {
         if self.state == SyncState::Inherited {

@@ -34,3 +34,7 @@ pub(super) use sequencer::{
 pub use state::{ActiveProducer, BatchSequence, ProducerStates};
 pub use transaction_tracker::TransactionTracker;
 pub use transactions::{ProducerTransaction, TransactionStates};
+
+/// An invariant that involves every producer is checked up to this number, so that a batch takes constant time.
+#[cfg(debug_assertions)]
+const FULLY_CHECKED_PRODUCERS_MAX: usize = 8;

@@ -129,8 +129,11 @@ impl Leader {
             SequenceCheck::Append => {
                 self.sequencer.on_proposed(sequence, Refusal::default());
                 self.producers.record(sequence, 0, 0, 0);
-                let remembered = &mut self.producers.by_id.get_mut(&PRODUCER).unwrap().batches;
-                remembered.drain(..remembered.len().saturating_sub(REMEMBERED));
+                self.producers.retain_states(|_, producer| {
+                    let surplus = producer.batches.len().saturating_sub(REMEMBERED);
+                    producer.batches.drain(..surplus);
+                    true
+                });
                 self.log.push(batch);
                 Response::Success
             }

@@ -174,12 +174,16 @@ impl ProducerStates {
             producer.push(batch);
         }
         *bytes += format.size_of(id, producer);
+        #[cfg(debug_assertions)]
+        self.check_invariants(batch.map(|_| id), &[]);
     }
 
     pub fn remove(&mut self, producer_id: i64) {
         if let Some(producer) = self.by_id.remove(&producer_id) {
             self.encoded_bytes -= self.format.size_of(producer_id, &producer);
             self.forgotten.insert(&[producer_id]);
+            #[cfg(debug_assertions)]
+            self.check_invariants(None, &[producer_id]);
         }
     }
 
@@ -190,14 +194,16 @@ impl ProducerStates {
     /// Also computes the encoded size again.
     pub(super) fn retain_states(&mut self, stays: impl Fn(i64, &mut ProducerState) -> bool) {
         let removed = self.by_id.extract_if(|id, producer| !stays(*id, producer));
-        self.forgotten
-            .insert(&Vec::from_iter(removed.map(|(id, _)| id)));
+        let removed = Vec::from_iter(removed.map(|(id, _)| id));
+        self.forgotten.insert(&removed);
         self.by_id.shrink_to(2 * self.by_id.len());
         self.encoded_bytes = self
             .by_id
             .iter()
             .map(|(id, p)| self.format.size_of(*id, p))
             .sum();
+        #[cfg(debug_assertions)]
+        self.check_invariants(None, &removed);
     }
 
     pub fn epoch_of(&self, producer_id: i64) -> Option<i16> {
@@ -287,7 +293,7 @@ impl ProducerStates {
         }
     }
 
-    /// `None` if the bytes end early, or a number is out of range.
+    /// `None` if the bytes end early, a number is out of range, or a producer occurs twice.
     pub fn decode(bytes: &mut Bytes, format: ProducerFormat) -> Option<Self> {
         let mut decoded = Self {
             format,
@@ -296,8 +302,102 @@ impl ProducerStates {
         for _ in 0..bytes.try_get_u32().ok()? {
             let (id, producer) = format.decode(bytes)?;
             decoded.encoded_bytes += format.size_of(id, &producer);
-            decoded.by_id.insert(id, producer);
+            if decoded.by_id.insert(id, producer).is_some() {
+                return None;
+            }
         }
         Some(decoded)
+    }
+}
+
+#[cfg(debug_assertions)]
+impl ProducerStates {
+    /// Checks the producer that has just written a batch and those that were just removed. Other producers may come from a
+    /// snapshot, whose batches need not be consecutive.
+    fn check_invariants(&self, writer: Option<i64>, removed: &[i64]) {
+        if let Some(id) = writer {
+            let batches = &self.by_id[&id].batches;
+            assert!(
+                (1..=super::entry::REMEMBERED_BATCHES).contains(&batches.len()),
+                "a producer's last five batches are remembered at most: {id} has {batches:?}"
+            );
+            let last = batches.len() - 1;
+            assert!(
+                last == 0 || next_sequence(batches[last - 1].last) == batches[last].first,
+                "remembered batches have consecutive sequences: {id} has {batches:?}"
+            );
+        }
+        for &id in removed {
+            assert!(
+                id < 0 || self.forgotten.contains(id),
+                "a removed producer counts as forgotten: {id}"
+            );
+        }
+        if self.by_id.len() <= super::FULLY_CHECKED_PRODUCERS_MAX {
+            let sizes = self.by_id.iter().map(|(id, p)| self.format.size_of(*id, p));
+            assert_eq!(
+                self.encoded_bytes,
+                sizes.sum::<usize>(),
+                "the counted size is that of the encoded producers"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Producer 7 has written sequences 0 to 4, in five batches.
+    fn five_batches() -> ProducerStates {
+        let mut producers = ProducerStates::default();
+        for n in 0..5 {
+            producers.record(BatchSequence::new(7, 0, n, 1), n.into(), 0, 0);
+        }
+        producers
+    }
+
+    #[test]
+    fn a_stored_state_with_a_producer_twice_is_rejected() {
+        let mut out = BytesMut::new();
+        five_batches().encode(&mut out);
+        let twice = [&2_u32.to_be_bytes(), &out[4..], &out[4..]].concat();
+        let decoded = ProducerStates::decode(&mut twice.into(), ProducerFormat::Fixed);
+        assert_eq!(decoded, None);
+    }
+
+    #[cfg(debug_assertions)]
+    fn check_after(bug: fn(&mut ProducerState)) {
+        let mut producers = five_batches();
+        bug(producers.by_id.get_mut(&7).unwrap());
+        producers.check_invariants(Some(7), &[]);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "last five batches")]
+    fn a_sixth_batch_is_detected() {
+        check_after(|p| p.batches.push_front(p.batches[0]));
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "consecutive sequences")]
+    fn a_gap_between_batches_is_detected() {
+        check_after(|p| p.batches[4].first += 1);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "the counted size")]
+    fn an_uncounted_change_is_detected() {
+        check_after(|p| _ = p.batches.pop_front());
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "counts as forgotten")]
+    fn an_unrecorded_removal_is_detected() {
+        ProducerStates::default().check_invariants(None, &[7]);
     }
 }

@@ -87,6 +87,8 @@ impl TransactionStates {
             writer.first_offset = Some(offset);
             self.open.insert(offset);
         }
+        #[cfg(debug_assertions)]
+        self.check_invariants(Some(producer_id));
     }
 
     /// The end of a transaction is in the log. If none is open, it was said twice, or there were no records here.
@@ -100,6 +102,8 @@ impl TransactionStates {
         if let Some(first) = writer.first_offset.take() {
             self.open.remove(&first);
         }
+        #[cfg(debug_assertions)]
+        self.check_invariants(Some(producer_id));
     }
 
     /// Forgets who is not known any more, unless a transaction is open.
@@ -107,12 +111,16 @@ impl TransactionStates {
         self.by_producer
             .retain(|id, writer| writer.first_offset.is_some() || is_known(*id));
         self.by_producer.shrink_to(2 * self.by_producer.len());
+        #[cfg(debug_assertions)]
+        self.check_invariants(None);
     }
 
     /// Ends a producer's transaction, and keeps no coordinator epoch for its ID.
     pub fn end_and_forget(&mut self, producer_id: i64) {
         self.ended(producer_id, -1);
         self.by_producer.remove(&producer_id);
+        #[cfg(debug_assertions)]
+        self.check_invariants(Some(producer_id));
     }
 
     /// Nothing will come that a snapshot's state has foreseen and the log does not have.
@@ -129,6 +137,8 @@ impl TransactionStates {
             writer.first_offset = writer.first_offset.filter(|first| *first < end);
         }
         then.open.retain(|first| *first < end);
+        #[cfg(debug_assertions)]
+        then.check_invariants(None);
         then
     }
 
@@ -152,7 +162,7 @@ impl TransactionStates {
     }
 
     /// # Errors
-    /// `None` where the bytes end early.
+    /// `None` if the bytes end early, or a producer or a first offset occurs twice.
     pub fn decode(bytes: &mut Bytes) -> Option<Self> {
         let mut decoded = Self {
             any: true,
@@ -163,14 +173,46 @@ impl TransactionStates {
             let id = bytes.try_get_i64().ok()?;
             let first_offset = Some(bytes.try_get_i64().ok()?).filter(|first| *first >= 0);
             let coordinator_epoch = bytes.try_get_i32().ok()?;
-            decoded.open.extend(first_offset);
             let writer = ProducerTransaction {
                 first_offset,
                 coordinator_epoch,
             };
-            decoded.by_producer.insert(id, writer);
+            if decoded.by_producer.insert(id, writer).is_some()
+                || first_offset.is_some_and(|first| !decoded.open.insert(first))
+            {
+                return None;
+            }
         }
         Some(decoded)
+    }
+
+    /// `changed` is the only producer that has changed. `None` checks all, after a change that has visited all.
+    #[cfg(debug_assertions)]
+    fn check_invariants(&self, changed: Option<i64>) {
+        assert!(
+            self.any || self.by_producer.is_empty(),
+            "a partition with transactional producers says that it has had transactions"
+        );
+        let holds_back = |id: i64, first: i64| {
+            assert!(
+                self.open.contains(&first),
+                "an open transaction holds back the last stable offset: producer {id} began at {first}"
+            );
+        };
+        match changed.filter(|_| self.by_producer.len() > super::FULLY_CHECKED_PRODUCERS_MAX) {
+            Some(id) => {
+                if let Some(first) = self.of(id).first_offset {
+                    holds_back(id, first);
+                }
+            }
+            None => {
+                self.open().for_each(|(id, first)| holds_back(id, first));
+                assert!(
+                    self.open().count() == self.open.len(),
+                    "each offset that holds back the last stable offset begins one open transaction: {self:?}"
+                );
+            }
+        }
     }
 }
 
@@ -257,6 +299,44 @@ mod tests {
                 assert_eq!(TransactionStates::decode(&mut whole.slice(..end)), None);
             }
         }
+    }
+
+    #[test]
+    fn a_stored_state_with_a_producer_or_a_first_offset_twice_is_rejected() {
+        let decode = |producers: [(i64, i64); 2]| {
+            let mut out = BytesMut::new();
+            out.put_i64(0);
+            out.put_u32(2);
+            for (id, first_offset) in producers {
+                out.put_i64(id);
+                out.put_i64(first_offset);
+                out.put_i32(0);
+            }
+            TransactionStates::decode(&mut out.freeze())
+        };
+        assert!(decode([(7, -1), (8, -1)]).is_some());
+        assert_eq!(decode([(7, 10), (7, 11)]), None);
+        assert_eq!(decode([(7, 10), (8, 10)]), None);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "an open transaction holds back")]
+    fn a_transaction_that_readers_would_pass_is_detected() {
+        let mut t = TransactionStates::default();
+        (0..100).for_each(|id| t.wrote(id, id));
+        t.open.remove(&7);
+        t.wrote(7, 100);
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "begins one open transaction")]
+    fn an_offset_that_would_block_readers_forever_is_detected() {
+        let mut t = TransactionStates::default();
+        t.wrote(7, 10);
+        t.by_producer.clear();
+        t.ended(7, 0);
     }
 
     #[test]
