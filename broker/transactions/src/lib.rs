@@ -12,6 +12,8 @@
 mod codec;
 mod coordinator;
 mod host;
+#[cfg(debug_assertions)]
+mod invariants;
 mod markers;
 mod metadata;
 mod orphans;

@@ -72,7 +72,7 @@ impl TransactionState {
         }
     }
 
-    fn is_complete(self, commits: bool) -> bool {
+    pub(super) fn is_complete(self, commits: bool) -> bool {
         match commits {
             true => self == TransactionState::CompleteCommit,
             false => self == TransactionState::CompleteAbort,
@@ -220,7 +220,7 @@ impl TransactionMetadata {
         }
     }
 
-    fn has(&self, partitions: &Partitions) -> bool {
+    pub(super) fn has(&self, partitions: &Partitions) -> bool {
         partitions.iter().all(|(topic, wanted)| {
             let known = self.partitions.get(topic);
             known.is_some_and(|known| wanted.is_subset(known))

@@ -147,6 +147,15 @@ impl TransactionEntry {
     }
 
     fn change_to(&mut self, to: Option<TransactionMetadata>) {
+        #[cfg(debug_assertions)]
+        match (self.latest(), &to) {
+            (Some(previous), Some(next)) => next.check_invariants(previous),
+            (Some(previous), None) => assert!(
+                is_idle(previous.state),
+                "an ID with an unfinished transaction does not expire"
+            ),
+            (None, _) => {}
+        }
         let change = self.change.get_or_insert_with(|| PendingChange {
             to: None,
             replies: Vec::new(),
@@ -400,7 +409,10 @@ impl TransactionShard {
         };
         if ending.state.is_preparing() && ending.round == round {
             metrics::transaction_ended(ending.state == TransactionState::PrepareCommit);
-            *ending = ending.completed((self.settings.wall_clock)());
+            let completed = ending.completed((self.settings.wall_clock)());
+            #[cfg(debug_assertions)]
+            completed.check_invariants(ending);
+            *ending = completed;
             id.write_completion_at = Some(now.saturating_add(COMPLETION_DELAY));
             self.advance(name);
         }
