@@ -4,6 +4,7 @@
 
 mod imports;
 mod layering;
+mod rules;
 mod sources;
 mod types;
 

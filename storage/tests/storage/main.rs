@@ -19,5 +19,6 @@ mod placed;
 mod recovery;
 mod repeated_power_cuts;
 mod restart;
+mod segment_files;
 mod syncfs;
 mod tail_cache;

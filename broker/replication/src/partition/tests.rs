@@ -4,7 +4,7 @@ use super::producer::{BatchSequence, BatchSource, SequenceRequest};
 use super::*;
 use crate::raft::{ProposeError, Refusal};
 use crate::test_support::{disk_at, disk_options, open, open_at, open_on, opened_on};
-use logd_proto::record_batch::{BatchBuilder, BatchHeader};
+use logd_proto::record_batch::{BatchBuilder, BatchHeader, HEADER_BYTES, verify_checksum};
 use logd_storage::vfs::{Fault, RealFs, SimFs};
 use logd_storage::{DiskOptions, Pump};
 use std::future::{Future, poll_fn};
@@ -66,6 +66,28 @@ async fn fake_in_flight(partition: &Partition, ghost: BatchSequence) -> Refusal 
         sequencer.on_proposed(ghost, refusal.clone());
     });
     refusal
+}
+
+#[tokio::test]
+async fn the_log_stamps_a_copy_of_the_header_and_shares_the_records() {
+    let (_dir, partition) = open().await;
+    produce(&partition, numbered(9, 0)).await.unwrap();
+    let mut batch = BatchBuilder::new();
+    batch.push(5, None, Some(b"value"), &[]).unwrap();
+    let sent = batch.build().unwrap();
+    produce(&partition, valid(sent.clone())).await.unwrap();
+
+    let read = partition.replica.log.read(1, 2, usize::MAX, true).unwrap();
+    let stored = read.slices.concat();
+    let header = BatchHeader::parse(&stored).unwrap();
+    let epoch = partition.leadership().epoch;
+    assert_eq!(
+        (header.base_offset, header.partition_leader_epoch),
+        (1, epoch)
+    );
+    verify_checksum(&stored, &header).unwrap();
+    let (_, records) = stamp_batch(&sent, 1, epoch);
+    assert_eq!(records.as_ptr(), sent[HEADER_BYTES..].as_ptr());
 }
 
 #[tokio::test]

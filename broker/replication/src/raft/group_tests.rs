@@ -23,6 +23,8 @@ struct TestCluster {
     timers: Timers,
     replicas: BTreeMap<DiskId, (Exchange, Log)>,
     drops_messages: AtomicBool,
+    /// Whether the brokers receive each other's heartbeats.
+    has_heartbeats: Arc<AtomicBool>,
 }
 
 impl Transport for TestCluster {
@@ -75,9 +77,11 @@ impl TestCluster {
     /// Voters 1 to `N`, led by the first.
     async fn start<const N: usize>(timers: Timers) -> (Arc<Self>, [Group<Deaf>; N]) {
         super::seed_randomness(1);
+        let has_heartbeats = Arc::new(AtomicBool::new(false));
         let exchange = || {
+            let has_heartbeats = has_heartbeats.clone();
             Exchange::new(
-                Arc::new(|_| false),
+                Arc::new(move |_| has_heartbeats.load(Ordering::Relaxed)),
                 Arc::new(|| true),
                 Arc::new(Default::default),
             )
@@ -87,6 +91,7 @@ impl TestCluster {
             timers,
             replicas: replicas.collect(),
             drops_messages: false.into(),
+            has_heartbeats,
         });
         let mut groups = Vec::new();
         for id in cluster.replicas.keys().rev() {
@@ -106,6 +111,36 @@ impl TestCluster {
         spec.links.transport = self.clone();
         Group::open(spec, log.clone(), Deaf).await.unwrap()
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_in_contact_with_its_leader_votes_only_for_the_transferee() {
+    let (cluster, [leader, _second, third]) = TestCluster::start(Timers::None).await;
+    let term = leader.role().term;
+    let ask_second = |pre_vote| {
+        let request = rpc::VoteRequest {
+            vote: Some(rpc::Vote {
+                term: term + 1,
+                voted_for: 3,
+                committed: false,
+            }),
+            pre_vote,
+            ..rpc::VoteRequest::default()
+        };
+        let message = GroupMessage {
+            to: 2,
+            ..to_follower(Kind::Vote(request))
+        };
+        cluster.call(message, SECOND)
+    };
+    assert!(matches!(ask_second(true).await, Ok(Kind::Voted(_))));
+    cluster.has_heartbeats.store(true, Ordering::Relaxed);
+    for pre_vote in [true, false] {
+        let refusal = ask_second(pre_vote).await.unwrap_err().to_string();
+        assert!(refusal.contains("hears the group's leader"), "{refusal}");
+    }
+    leader.hand_over(3).await.unwrap();
+    assert_eq!(third.serving(SECOND).await.unwrap().term, term + 1);
 }
 
 /// Otherwise the leader would commit alone while the other replica still counts itself as one of two voters.
