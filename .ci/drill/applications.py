@@ -22,8 +22,8 @@ class Application:
         self.security = client_settings(setup.pki.operator) if setup.pki else {}
         self.log_start = 0  # of every partition
         self.positions = [0] * PARTITIONS  # as far as consumed
-        # Java's default batch holds one record. With five in flight, the producer itself would prolong every stall.
-        settings = ({"batch.size": str(256 << 10)} if topic.startswith("java") else {}) | (client_settings(setup.pki.application) if setup.pki else {})
+        # The default batch of Java and the pure Python libraries holds one record. With few in flight, the producer itself would fall behind.
+        settings = ({} if "librdkafka" in topic else {"batch.size": str(256 << 10)}) | (client_settings(setup.pki.application) if setup.pki else {})
         # Only Java's optimizing compiler uses the CPU's instructions for AES-GCM. Without it, TLS makes the application fall seconds behind.
         environment = os.environ | ({"_JAVA_OPTIONS": "-XX:TieredStopAtLevel=4"} if setup.pki else {})
         client = Client(LIBRARIES[topic], bootstrap, setup.scratch / topic, settings, environment, trace=False)

@@ -2,6 +2,7 @@
 
 import collections
 import contextlib
+import re
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
@@ -172,7 +173,7 @@ class Drill:
         found: dict[str, list[int]] = collections.defaultdict(list)
         for application in self.applications:
             for number, anomaly in sorted(application.history.anomalies().items()):
-                found[f"{application.topic}: {anomaly}"].append(number)
+                found[f"{application.topic}: " + re.sub(r"\d+", "N", anomaly)].append(number)
                 next((step for step in reversed(steps) if step.start <= application.history.due[number]), steps[0]).bad_records += 1
         return [f"{what}: {len(numbers)} records, from number {numbers[0]}" for what, numbers in found.items()]
 

@@ -8,14 +8,14 @@ from typing import Any
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.errors import KafkaError
 
-from harness.continuous.protocol import Record, Sends, python_settings, report, report_result, serve
+from harness.continuous.protocol import SETTINGS, Record, Sends, python_settings, report, report_result, serve
 
 
 async def produce(name: str, topic: str, sends: Sends) -> None:
     def done(record: Record, future: asyncio.Future[Any]) -> None:
         report_result(name, [record], error := future.exception(), None if error else future.result().offset)
 
-    producer = AIOKafkaProducer(**python_settings(name), enable_idempotence=True)
+    producer = AIOKafkaProducer(**python_settings(name), enable_idempotence=True, max_batch_size=int(SETTINGS.get("batch.size", 16384)))
     await producer.start()
     while True:
         _, records = await asyncio.to_thread(sends.__next__)

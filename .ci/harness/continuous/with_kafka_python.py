@@ -6,14 +6,14 @@ from typing import Any
 from kafka import KafkaConsumer, KafkaProducer
 from kafka.errors import KafkaError
 
-from harness.continuous.protocol import Record, Sends, python_settings, report, report_result, serve
+from harness.continuous.protocol import SETTINGS, Record, Sends, python_settings, report, report_result, serve
 
 
 def produce(name: str, topic: str, sends: Sends) -> None:
     def acked(record: Record, metadata: Any) -> None:
         report_result(name, [record], None, metadata.offset)
 
-    producer = KafkaProducer(**python_settings(name), enable_idempotence=True)
+    producer = KafkaProducer(**python_settings(name), enable_idempotence=True, batch_size=int(SETTINGS.get("batch.size", 16384)))
     for _, records in sends:
         for record in records:
             try:
