@@ -23,7 +23,12 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--events", nargs="+", choices=EVENTS, default=list(EVENTS))
     parser.add_argument("--clients", nargs="+", choices=LIBRARIES, default=list(LIBRARIES))
     parser.add_argument("--page", type=pathlib.Path, help="write the tables to this Markdown file, replacing its earlier ones")
-    return driver.parse(parser)
+    driver.add_shard_option(parser, "events")
+    options = driver.parse(parser)
+    options.events = options.shard.of(options.events)
+    if not options.events:
+        parser.error("the shard has no event")
+    return options
 
 
 def run_system(options: argparse.Namespace, results: Results, system: str, events: Sequence[Event], libraries: Sequence[Library]) -> None:
