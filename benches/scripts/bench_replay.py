@@ -6,13 +6,16 @@ Not a CI stage: benches/RESULTS.md has the result.
 import struct
 import time
 
-from bench_groups import OFFSET_COMMIT, coordinator_found
 from harness import broker as brokers
 from harness.report import until
 from harness.wire import Connection, array, string
 
-OFFSET_FETCH = 9
+OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR = 8, 9, 10
 GROUPS, PARTITIONS, ROUNDS = 10_000, 100, 3
+
+
+def coordinator_found(connection: Connection) -> bool:
+    return bool(connection.call_raw(FIND_COORDINATOR, 0, string("any")).number("h") == 0)
 
 
 def commit(connection: Connection, group: int) -> None:
