@@ -237,7 +237,8 @@ def failover(setup: Setup) -> None:
 
 
 def two_replicas(setup: Setup) -> None:
-    setup.script("bench_failover.py", f"--tools {shlex.quote(os.environ['TOOLS'])} --rounds 1 --partitions {setup.scaled(1000)}")
+    clusters = targets(setup.launch("--witness"))
+    run(f"logd-bench failover --idle --fault kill --fault pause --replicas 2 {clusters} --rounds 1 --partitions {setup.scaled(1000)}")
 
 
 def rebuild(setup: Setup) -> None:
@@ -262,7 +263,7 @@ def zookeeper(setup: Setup) -> None:
 # Each section's usual seconds on two cores.
 SECONDS: dict[Callable[[Setup], None], int] = {
     compare: 595, beside_bulk: 80, many_partitions: 70, librdkafka: 85, idempotence: 35, tls: 55, logins_and_quotas: 65, creation: 75,
-    failover: 110, two_replicas: 70, rebuild: 30, uploads: 25, start: 15, zookeeper: 50, queues: 900, queue_failover: 60, queue_memory: 60,
+    failover: 110, two_replicas: 100, rebuild: 30, uploads: 25, start: 15, zookeeper: 50, queues: 900, queue_failover: 60, queue_memory: 60,
 }
 SECTIONS = {section.__name__.replace("_", "-"): section for section in SECONDS}
 

@@ -1,6 +1,8 @@
 //! What producers notice of a broker that is killed, paused, or stopped in good order: the gap in each partition's
 //! acknowledgements. The broker leads about a third of the partitions; clusters take turns.
 
+mod idle;
+
 use crate::Brokers;
 use crate::broker::{Placed, Target, turns};
 use crate::compare::topics;
@@ -39,6 +41,9 @@ pub(crate) struct Options {
     /// Report the gaps in a share group's confirmed deliveries instead. Kafka needs 15 seconds to form one
     #[arg(long)]
     share_group: bool,
+    /// Send no load. Report the time until all partitions have a live leader, and until all have accepted a record
+    #[arg(long, conflicts_with_all = ["rate", "seconds", "socket_timeout", "share_group"])]
+    idle: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -49,6 +54,16 @@ enum Fault {
     Stop,
     /// SIGSTOP, and SIGCONT when half of the time behind the fault has passed
     Pause,
+}
+
+impl Fault {
+    fn signal(self) -> Signal {
+        match self {
+            Fault::Kill => Signal::KILL,
+            Fault::Stop => Signal::TERM,
+            Fault::Pause => Signal::STOP,
+        }
+    }
 }
 
 /// What one cluster showed under one fault.
@@ -62,6 +77,9 @@ struct Shown {
     p99_of_others: Rounds,
     failed: usize,
     sent: usize,
+    /// With `--idle`, only these two are measured.
+    all_led: Rounds,
+    all_written: Rounds,
 }
 
 /// How long a cluster may take until it is whole.
@@ -70,17 +88,21 @@ const WHOLE_DEADLINE: Duration = Duration::from_secs(120);
 pub(crate) async fn run(options: &Options) -> Result<()> {
     let mut targets = options.brokers.targets.clone();
     let mut processes: Vec<Processes> = targets.iter().map(Processes::of).collect::<Result<_>>()?;
-    head(&[
-        "fault",
-        "cluster",
-        "gap p50 s",
-        "gap p99 s",
-        "longest s",
-        "p99 of all partitions s",
-        "records",
-        "failed",
-        "p99 of other partitions s",
-    ]);
+    if options.idle {
+        head(&["fault", "cluster", "all led s", "all written s"]);
+    } else {
+        head(&[
+            "fault",
+            "cluster",
+            "gap p50 s",
+            "gap p99 s",
+            "longest s",
+            "p99 of all partitions s",
+            "records",
+            "failed",
+            "p99 of other partitions s",
+        ]);
+    }
     for fault in &options.faults {
         let mut shown: Vec<Shown> = targets.iter().map(|_| Shown::default()).collect();
         for round in 0..options.rounds {
@@ -98,7 +120,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
             }
         }
         for (target, shown) in targets.iter().zip(&shown) {
-            print(*fault, target, shown);
+            print(options, *fault, target, shown);
         }
     }
     Ok(())
@@ -123,6 +145,50 @@ impl Once<'_> {
         target
             .create_topic(&self.topic, options.partitions, options.brokers.replicas)
             .await?;
+        if options.idle {
+            self.measure_idle(target, processes, shown).await?;
+        } else {
+            self.measure_load(target, processes, shown).await?;
+        }
+        if self.fault != Fault::Pause {
+            processes.revive(target, self.nth)?;
+        }
+        when_whole(target, &self.topic)?;
+        target.delete_topics(&[&self.topic]).await
+    }
+
+    async fn measure_idle(
+        &self,
+        target: &Target,
+        processes: &mut Processes,
+        shown: &mut Shown,
+    ) -> Result<()> {
+        ensure!(
+            target.pids.len() > 1,
+            "a failover needs at least two brokers"
+        );
+        let failed = target.address.split(',').nth(self.nth);
+        let failed = failed.context("a process without an address")?;
+        let probe = idle::Probe::settle(target, &self.topic, self.options.partitions).await?;
+        processes.signal(target, self.nth, self.fault.signal())?;
+        let recovery = probe.measure(failed).await;
+        tokio::task::block_in_place(|| match self.fault {
+            Fault::Pause => processes.signal(target, self.nth, Signal::CONT),
+            Fault::Kill | Fault::Stop => processes.gone(target, self.nth),
+        })?;
+        let recovery = recovery?;
+        shown.all_led.push(recovery.all_led);
+        shown.all_written.push(recovery.all_written);
+        Ok(())
+    }
+
+    async fn measure_load(
+        &self,
+        target: &Target,
+        processes: &mut Processes,
+        shown: &mut Shown,
+    ) -> Result<()> {
+        let options = self.options;
         let plan = Plan {
             topic: self.topic.clone(),
             partitions: options.partitions,
@@ -156,24 +222,17 @@ impl Once<'_> {
             );
         }
         shown.take(&fates, &led, at);
-        if self.fault != Fault::Pause {
-            processes.revive(target, self.nth)?;
-        }
-        when_whole(target, &self.topic)?;
-        target.delete_topics(&[&self.topic]).await
+        Ok(())
     }
 
     fn hurt(&self, target: &Target, processes: &mut Processes, half: Duration) -> Result<()> {
+        processes.signal(target, self.nth, self.fault.signal())?;
         match self.fault {
             Fault::Kill | Fault::Stop => {
-                let kills = self.fault == Fault::Kill;
-                let signal = if kills { Signal::KILL } else { Signal::TERM };
-                processes.signal(target, self.nth, signal)?;
                 std::thread::sleep(half * 2);
                 processes.gone(target, self.nth)
             }
             Fault::Pause => {
-                processes.signal(target, self.nth, Signal::STOP)?;
                 std::thread::sleep(half);
                 processes.signal(target, self.nth, Signal::CONT)?;
                 std::thread::sleep(half);
@@ -255,10 +314,19 @@ pub(crate) fn when_whole(target: &Target, topic: &str) -> Result<Duration> {
     }
 }
 
-fn print(fault: Fault, target: &Target, shown: &Shown) {
+fn print(options: &Options, fault: Fault, target: &Target, shown: &Shown) {
+    let (fault, name) = (format!("{fault:?}").to_lowercase(), target.name.clone());
+    if options.idle {
+        return row(&[
+            fault,
+            name,
+            shown.all_led.shown(2),
+            shown.all_written.shown(2),
+        ]);
+    }
     row(&[
-        format!("{fault:?}").to_lowercase(),
-        target.name.clone(),
+        fault,
+        name,
         shown.median.shown(2),
         shown.p99.shown(2),
         shown.greatest.shown(2),

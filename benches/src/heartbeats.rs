@@ -1,16 +1,13 @@
 //! A group member that sends raw ConsumerGroupHeartbeat requests (KIP-848) and fetches nothing.
 
-use crate::compare::wait::{self, TIMEOUT};
-use anyhow::{Context, Result, bail, ensure};
+use crate::compare::wait;
+use crate::connection::Connection;
+use anyhow::{Result, bail, ensure};
 use logd_proto::messages::consumer_group_heartbeat_request::TopicPartitions;
-use logd_proto::messages::{
-    ConsumerGroupHeartbeatRequest, FindCoordinatorRequest, RequestResponsePair,
-};
-use logd_proto::{ErrorCode, Uuid, api, frame, message};
+use logd_proto::messages::{ConsumerGroupHeartbeatRequest, FindCoordinatorRequest};
+use logd_proto::{ErrorCode, Uuid, message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 
 const FIND_COORDINATOR_VERSION: i16 = 2;
 const HEARTBEAT_VERSION: i16 = 1;
@@ -18,36 +15,6 @@ const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
 const REBALANCE_TIMEOUT_MS: i32 = 300_000;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-
-/// Has one request in flight at most.
-struct Connection(BufReader<TcpStream>);
-
-impl Connection {
-    async fn open(address: &str) -> Result<Self> {
-        let stream = TcpStream::connect(address).await;
-        let stream = stream.with_context(|| format!("cannot connect to {address}"))?;
-        stream.set_nodelay(true)?;
-        Ok(Self(BufReader::new(stream)))
-    }
-
-    async fn call<R: RequestResponsePair>(
-        &mut self,
-        request: &R,
-        version: i16,
-    ) -> Result<R::Response> {
-        let request = api::encode_request(request, version, 0, Some("logd-bench"))?.to_bytes();
-        let exchange = async {
-            self.0.write_all(&request).await?;
-            let prefix = self.0.read_u32().await?.to_be_bytes();
-            let mut response = vec![0; frame::check_size(prefix, frame::RESPONSE_BYTES_MAX)?];
-            self.0.read_exact(&mut response).await?;
-            anyhow::Ok(response)
-        };
-        let response = tokio::time::timeout(TIMEOUT, exchange).await;
-        let response = response.context("the broker does not respond")??;
-        Ok(api::decode_response::<R>(response.into(), version)?.1)
-    }
-}
 
 /// Returns the address of a group's coordinator. The first call makes the cluster create `__consumer_offsets`.
 pub(crate) async fn find_coordinator(bootstrap: &str, group: &str) -> Result<String> {

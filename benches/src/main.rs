@@ -13,6 +13,7 @@ mod catch_up;
 mod clients;
 mod compaction;
 mod compare;
+mod connection;
 mod debug_build;
 mod failover;
 mod group_isolation;
