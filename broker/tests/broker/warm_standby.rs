@@ -11,7 +11,7 @@ use logd::coordinators::*;
 use logd::node::Node;
 use logd_proto::rpc::admin::admin_client::AdminClient;
 use logd_proto::rpc::admin::{
-    ListPartitionsRequest, Partition, RecoverPartitionRequest, TransferLeaderRequest,
+    HealthRequest, ListPartitionsRequest, Partition, RecoverPartitionRequest, TransferLeaderRequest,
 };
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
@@ -306,6 +306,15 @@ async fn start_cluster(data: &tempfile::TempDir, replicas: usize) -> [Broker; 3]
         let created = until_seen("the topic exists", ensure, Result::is_ok).await;
         created.expect("a topic");
     }
+    // The tests stop a broker, which at first may be the only metadata voter.
+    let health = async || {
+        let response = brokers[0].operator().await.health(HealthRequest {}).await;
+        response.expect("a response").into_inner()
+    };
+    until_seen("all vote on metadata", health, |health| {
+        !health.metadata_leaderless && health.metadata_voters_missing == 0
+    })
+    .await;
     let describe = || brokers[0].partition();
     let partition = until_seen("all are in sync", describe, |p| p.in_sync.len() == replicas).await;
     let ranks: BTreeMap<i32, usize> = partition.target.into_iter().zip(0..).collect();
