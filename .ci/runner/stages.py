@@ -25,7 +25,7 @@ WITH_DEBUG_BUILD = (*SYSTEM_TEST, "test-build")
 class Stage:
     name: str
     minutes: float  # the planned elapsed time in `all`, on two cores, until the record has a measured one
-    budget: int | None = None  # CPU seconds in a cold merge run; None outside it
+    budget: int | None = None  # CPU seconds in a cold merge run, a little above the measured ones; None outside it
     load: Load = Load.SHARED
     needs: tuple[str, ...] = SYSTEM_TEST  # these run first, so that no stage gets the programs of other code
     after: tuple[str, ...] = ()  # waits for these only if they are selected
@@ -69,37 +69,38 @@ def simulates(name: str, minutes: float) -> Stage:
 # In order of priority. The release build runs during `test-build` and `tests`, and clippy during the system tests.
 MERGE = (
     Stage("format", 0.3, 10, needs=()),
-    Stage("python", 1.5, 30, needs=()),
-    Stage("features", 0.5, 30, needs=()),
+    Stage("python", 1.5, 60, needs=()),
+    Stage("features", 0.5, 20, needs=()),
     Stage("tools", 4, 250, needs=()),
-    compiles("test-build", 16, 1400),
-    compiles("build", 19, 1700, "release"),
-    Stage("tests", 11, 900, Load.EXCLUSIVE, ("test-build",), target="debug"),
-    Stage("client-events", 1.5, 60, Load.EXCLUSIVE),  # @platformatic/kafka gives up after three seconds
+    compiles("test-build", 16, 1650),
+    compiles("build", 19, 2000, "release"),
+    Stage("tests", 11, 1050, Load.EXCLUSIVE, ("test-build",), target="debug"),
+    Stage("client-events", 1.5, 20, Load.EXCLUSIVE),  # @platformatic/kafka gives up after three seconds
     Stage("shells", 0.3, 10, needs=("tools", "test-build"), target="debug"),
-    Stage("scale", 1, 50, needs=("build", "test-build"), target="debug"),
-    compiles("released-api", 3, 120, needs=("test-build",)),
-    Stage("upgrade", 3, 120),
-    Stage("clients", 5, 170),
-    Stage("migration", 2, 100),
-    Stage("cluster", 1.5, 100),
-    Stage("tree-histories", 2, 100),
-    Stage("consumer-groups", 10, 100, needs=WITH_DEBUG_BUILD),
-    Stage("transactions", 6, 100),
-    Stage("share-groups", 2, 100),
-    Stage("tiered", 2, 100),
-    Stage("model", 2, 50),
-    Stage("bad-input", 2, 50),
-    Stage("secure", 8, 100),
+    Stage("scale", 1, 40, needs=("build", "test-build"), target="debug"),
+    compiles("released-api", 3, 200, needs=("test-build",)),
+    Stage("upgrade", 3, 110),
+    Stage("clients", 5, 140),
+    Stage("migration", 2, 70),
+    Stage("cluster", 1.5, 80),
+    Stage("tree-histories", 2, 40),
+    Stage("consumer-groups", 10, 40, needs=WITH_DEBUG_BUILD),
+    Stage("transactions", 6, 40),
+    Stage("share-groups", 2, 50),
+    Stage("tiered", 2, 30),
+    Stage("model", 2, 30),
+    Stage("bad-input", 2, 40),
+    Stage("secure", 8, 70),
     Stage("compat", 3, 100, needs=(*WITH_DEBUG_BUILD, "released-api")),
-    Stage("s3", 10, 100),
-    Stage("packages", 1, 100),
-    Stage("coordinators", 6, 50),
-    Stage("sasl", 4, 50),
+    Stage("s3", 10, 80),
+    Stage("packages", 1, 120),
+    Stage("coordinators", 6, 30),
+    Stage("sasl", 4, 30),
     compiles("generated", 1, 60, after=("build",)),
-    compiles("clippy", 6, 500, after=("build",)),
-    Stage("first-steps", 1.5, 60, needs=WITH_DEBUG_BUILD, target="debug"),  # mounts an overlay on Cargo's directory, which must not change meanwhile
+    compiles("clippy", 8, 900, after=("build",)),
+    Stage("first-steps", 1.5, 30, needs=WITH_DEBUG_BUILD, target="debug"),  # mounts an overlay on Cargo's directory, which must not change meanwhile
 )
+OLD_BUILDS = compiles("upgrade/old-builds", 11, target="releases").shards(3)
 ONLY_IN_ALL = (
     Stage("console", 8),
     Stage("zookeeper", 4),
@@ -126,7 +127,8 @@ ONLY_IN_ALL = (
     Stage("wide-consumers", 2),
     Stage("kerberos", 4),
     Stage("compare", 5, needs=WITH_DEBUG_BUILD),
-    *parts("upgrade", older_releases=15),
+    *OLD_BUILDS,
+    Stage("upgrade/older-releases", 20, needs=(*SYSTEM_TEST, *(stage.name for stage in OLD_BUILDS))),
     *parts("migration", kafka=12),
     *parts("share-groups", power_cuts=6, differential=4),
     *parts("tiered", leader_changes=7, failures=8),

@@ -71,7 +71,8 @@ class Schedule(unittest.TestCase):
             self.assertRaises(argparse.ArgumentTypeError, Shard.parse, text)
 
     def test_a_new_merge_stage_displaces_another(self):
-        self.assertLessEqual(sum(stage.budget for stage in MERGE), 99999)
+        """On two cores, this is a cold run of a little over an hour."""
+        self.assertLessEqual(sum(stage.budget for stage in MERGE), 7400)
 
     def test_a_round_is_planned_for_nine_hours_in_parts_of_half_an_hour(self):
         self.assertLessEqual(max(stage.minutes for stage in ALL), 30)
