@@ -23,7 +23,7 @@ import sys
 import textwrap
 
 from runner import verification
-from runner.build_tree import BuildTree
+from runner.build_tree import BuildTree, cache_directory
 from runner.cargo import run_cargo
 from runner.execution import Options, Run
 from runner.schedule import stages_named, with_prerequisites
@@ -111,3 +111,5 @@ if __name__ == "__main__":
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Python flushes once more at its exit
         sys.exit(141)
+    except OSError as error:
+        sys.exit(f".ci/run: {error}\nIt needs free space and write access in {cache_directory()} (LOGD_CI_CACHE), TMPDIR and the checkout.")

@@ -166,6 +166,12 @@ class BuildTreeTest(ProjectTest):
         self.set_word("two")
         self.expect("two")
 
+    def test_a_cache_that_cannot_be_written_is_an_error_without_a_traceback(self):
+        self.cache.touch()
+        output = self.ci("format", code=1)
+        self.assertIn("LOGD_CI_CACHE", output)
+        self.assertNotIn("Traceback", output)
+
     def test_failures_name_the_files_of_the_checkout(self):
         self.write(".ci/fails.py", "raise ValueError\n")
         for jobs in ("1", "3"):
