@@ -79,6 +79,15 @@ impl FileSystemSync for RealFile {
     }
 }
 
+struct FileLock(File);
+
+impl Drop for FileLock {
+    /// Closing is not enough: a child process that another thread has forked shares the lock until its `exec`.
+    fn drop(&mut self) {
+        _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
+
 impl Vfs for RealFs {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn VfsFile>> {
         Ok(Arc::new(RealFile(open(path, how)?)))
@@ -152,7 +161,7 @@ impl Vfs for RealFs {
             .truncate(false)
             .open(path)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-        Ok(Box::new(file))
+        Ok(Box::new(FileLock(file)))
     }
 
     fn open_file_system(&self, dir: &Path) -> Option<Box<dyn FileSystemSync>> {

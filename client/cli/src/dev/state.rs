@@ -210,7 +210,14 @@ pub fn write(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
 /// Held by a command that changes the cluster; given back when dropped.
 #[derive(Debug)]
 #[must_use = "the folder is free again when this is dropped"]
-pub struct Lock(#[expect(dead_code, reason = "held, not read")] File);
+pub struct Lock(File);
+
+impl Drop for Lock {
+    /// Closing is not enough: a child process that another thread has forked shares the lock until its `exec`.
+    fn drop(&mut self) {
+        _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
 
 /// # Errors
 /// If another command has it, or there is no such folder.
@@ -275,6 +282,7 @@ mod tests {
         let home = Home::new(folder.path().to_owned());
         let first = lock(&home).unwrap();
         assert_eq!(lock(&home).unwrap_err().exit(), Exit::Failed);
+        let _inherited_by_a_child = first.0.try_clone().unwrap();
         drop(first);
         drop(lock(&home).unwrap());
         let nowhere = Home::new(folder.path().join("nothing"));
