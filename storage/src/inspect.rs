@@ -1,16 +1,18 @@
 //! Reads a data directory offline, to inspect it or to look for damage.
 //!
 //! Promise: nothing is written, not even the lock; damage is a [`Finding`] and never an error or a panic; one
-//! group, one row and one payload are in memory at a time, and the checkpoint.
+//! group, one row and one payload are in memory at a time, and the checkpoint, except in [`Directory::read_log`].
 //! Invariant: a directory that a running process has locked is refused unless the caller insists, because
 //! its files change while they are read.
 //! Not here: what payloads mean. [`Directory::verify`] hands each to its caller, who may know.
 
+mod log_contents;
 mod placed;
 mod segment;
 mod verify;
 
 pub use crate::checkpoint::format::{LogImage, SegmentImage};
+pub use log_contents::LogContents;
 pub use segment::{SegmentReader, SegmentRow};
 pub use verify::{Payload, Place, Verified};
 
@@ -427,6 +429,11 @@ impl Directory {
         let names = names.map_err(|e| Finding::unreadable(&dir, &e))?;
         let ledgers = names.iter().filter(|n| n.ends_with(".idx"));
         Ok(ledgers.map(|n| dir.join(n)).collect())
+    }
+
+    fn ledger_path(&self, key: LogKey, segment: &SegmentImage) -> PathBuf {
+        let name = format!("{:020}.{:016x}.idx", segment.base_offset, segment.id);
+        self.root.join("logs").join(key.to_string()).join(name)
     }
 
     /// Reads one segment of this directory, see [`SegmentReader::open`].

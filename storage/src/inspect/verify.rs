@@ -219,7 +219,7 @@ impl Verifier<'_> {
                 };
                 self.log(&image);
                 let files = image.base.iter().chain(&image.segments);
-                let files = files.map(|s| self.ledger_path(&image, s));
+                let files = files.map(|s| self.dir.ledger_path(image.key, s));
                 known.insert(image.key, files.collect::<HashSet<PathBuf>>());
             }
         }
@@ -324,14 +324,6 @@ impl Verifier<'_> {
         }
     }
 
-    fn ledger_path(&self, image: &LogImage, segment: &SegmentImage) -> PathBuf {
-        let folder = self.dir.root().join("logs").join(image.key.to_string());
-        folder.join(format!(
-            "{:020}.{:016x}.idx",
-            segment.base_offset, segment.id
-        ))
-    }
-
     /// Segments that operations after the checkpoint have put in the place of others.
     fn rewritten(&mut self) {
         let logs: Vec<_> = self.gone.iter().map(|(k, g)| (*k, g.new.clone())).collect();
@@ -383,7 +375,7 @@ impl Verifier<'_> {
     }
 
     fn segment(&mut self, image: &LogImage, known: &SegmentImage) {
-        let path = self.ledger_path(image, known);
+        let path = self.dir.ledger_path(image.key, known);
         let gone = self.gone.get(&image.key);
         let missing = |path: &Path| !self.dir.fs.exists(path);
         let is_dropped = gone.is_some_and(|g| g.takes(known));

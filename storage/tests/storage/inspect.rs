@@ -2,7 +2,7 @@
 //! there.
 
 use crate::common::damage::{Files, SEEDS, apply, damage, disk_of, files_of, made};
-use crate::common::{ROOT, append_one, key, log_options, open, read};
+use crate::common::{ROOT, World, append_one, key, log_options, open, read};
 use logd_storage::inspect::{Change, Directory, Finding, IfRunning, Place, Severity, Verified};
 use logd_storage::vfs::{SimFs, Vfs};
 use logd_storage::{Disk, Entry, EntryId, Kind, OpenError};
@@ -40,6 +40,40 @@ fn what_nobody_damaged_has_no_findings_and_nothing_is_written() {
         assert_eq!(fs.operations(), before, "nothing is written");
         assert!(made(n).files == files_of(&fs));
     }
+}
+
+#[test]
+fn a_log_is_read_as_recovery_would_open_it() {
+    let mut compared = 0;
+    for n in 0..SEEDS {
+        let (untouched, recovered) = (disk_of(&made(n).files), disk_of(&made(n).files));
+        let disk = World::default().open(&recovered).unwrap();
+        for key in disk.logs() {
+            let log = disk.open_log(key, log_options()).unwrap();
+            let contents = directory(&untouched).read_log(key).unwrap();
+            let (bounds, captured) = (log.bounds(), log.recovered_state());
+            assert_eq!(contents.captured, captured, "workload {n}");
+            let first = bounds
+                .first_index
+                .max(captured.map_or(0, |c| c.applied.index + 1));
+            let end = bounds.last.map_or(0, |id| id.index + 1);
+            let entries =
+                (first..end).flat_map(|index| log.entries(index, index + 1, usize::MAX).unwrap());
+            let entries = entries.filter(|entry| entry.kind == Kind::Data);
+            let expected: Vec<_> = entries.map(|e| (e.id, [e.head, e.body].concat())).collect();
+            let read = contents
+                .entries
+                .range(first..)
+                .map(|(_, (row, payload))| (row.id(), payload.to_vec()));
+            assert!(
+                read.eq(expected.iter().cloned()),
+                "workload {n}, log {}",
+                key
+            );
+            compared += expected.len();
+        }
+    }
+    assert!(compared > 20, "{compared}");
 }
 
 #[test]
