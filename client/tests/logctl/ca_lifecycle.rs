@@ -141,6 +141,43 @@ fn a_revocation_covers_every_certificate_of_the_key() {
 }
 
 #[test]
+fn a_replaced_key_keeps_its_names_and_fails_the_check_until_the_broker_has_its_successor() {
+    let mut site = Site::new();
+    let names = |site: &Site| site.run("ca show pki -o json").json()[1]["names"].to_string();
+    site.run("ca issue pki --broker 127.0.0.1 --name localhost --force")
+        .code(0);
+    site.start();
+    site.run("ca issue pki --broker 127.0.0.1 --force")
+        .code(0)
+        .says("--superseded");
+    assert!(names(&site).contains("localhost"));
+    assert_finds(&site.admin("ca check pki"), &["its key has been replaced"]);
+    site.deploy();
+    site.admin("ca check pki")
+        .code(0)
+        .says("a replaced key of 127.0.0.1 is still valid");
+    site.run("ca issue pki --broker 127.0.0.1 --name other --force")
+        .code(0)
+        .says("no longer valid for localhost");
+}
+
+#[test]
+fn a_revocation_by_name_warns_if_the_records_may_be_incomplete() {
+    let site = Site::new();
+    assert!(
+        !site
+            .run("ca revoke pki ann")
+            .code(0)
+            .err
+            .contains("no record")
+    );
+    fs::remove_file(site.path("pki/issued.crt")).expect("removed");
+    site.run("ca revoke pki admin")
+        .code(0)
+        .says("--certificate");
+}
+
+#[test]
 fn each_step_of_a_rotation_waits_for_the_broker_and_its_clients() {
     let mut site = Site::new();
     site.start();

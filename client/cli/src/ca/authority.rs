@@ -45,6 +45,11 @@ impl Authority {
         certificate(key, &format!("logd CA {}", key_id(key)), days)
     }
 
+    /// Whether logctl 0.1.4 or later has created it. Earlier releases and other tools keep no `issued.crt`.
+    pub fn records_certificates(&self) -> bool {
+        self.info.subject == format!("CN=logd CA {}", self.info.key_id)
+    }
+
     /// Its file with a new certificate for the same key and subject: what it has issued stays good.
     pub fn renewed(&self, days: u32) -> Result<String, Failure> {
         let foreign = || {

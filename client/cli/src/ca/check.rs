@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::authority::Authority;
 use super::files::{CERTIFICATE, NEXT_KEY, PREVIOUS_KEY, read};
 use super::revocations::Revocations;
+use super::revoke::{ReplacedKey, replaced_keys};
 use super::{At, bundle, issue};
 use crate::operator::{Operator, Rpc};
 use crate::security;
@@ -74,6 +75,7 @@ struct AuthorityState {
     /// The fingerprints of the own lists that revoke something.
     lists: Vec<String>,
     holders: Vec<CertificateInfo>,
+    replaced: Vec<ReplacedKey>,
 }
 
 #[derive(Debug, Serialize)]
@@ -182,6 +184,7 @@ impl AuthorityState {
                 .map(logd_crypto::RevocationList::fingerprint)
                 .collect(),
             holders,
+            replaced: replaced_keys(folder, &revocations)?,
             current: current.info.clone(),
         })
     }
@@ -293,10 +296,32 @@ impl AuthorityState {
                 "its certificate is not from {}: copy its directory to it",
                 self.current.subject
             ));
+        } else if self.is_replaced(own) {
+            problems.push("its key has been replaced: copy its directory to it".to_owned());
         } else if self.holders.iter().any(is_outdated) {
             problems.push("its certificate has been renewed: copy its directory to it".to_owned());
         }
         problems
+    }
+
+    /// By the records, or else by the subject, because releases before 0.1.4 kept none.
+    fn is_replaced(&self, certificate: &api::Certificate) -> bool {
+        let is_own = self.own.iter().any(|ca| ca.subject == certificate.issuer);
+        let has_successor = is_own
+            && !certificate.subject.is_empty()
+            && self
+                .holders
+                .iter()
+                .any(|holder| holder.subject == certificate.subject)
+            && self
+                .holders
+                .iter()
+                .all(|holder| holder.key_id != certificate.key_id);
+        has_successor
+            || self
+                .replaced
+                .iter()
+                .any(|key| key.key_id == certificate.key_id)
     }
 
     /// An open connection survives the removal of its CA, but its client could not connect again.
@@ -364,7 +389,15 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         report.stage.next_step()
     );
     match report.stage {
-        Stage::Steady => {}
+        Stage::Steady => {
+            let valid = expected.replaced.iter().filter(|key| key.is_valid);
+            for name in BTreeSet::from_iter(valid.map(|key| security::shell_quoted(&key.name))) {
+                let folder = folder.display();
+                context.out.warn(&format!(
+                    "a replaced key of {name} is still valid: revoke it with `logctl ca revoke {folder} {name} --superseded`"
+                ));
+            }
+        }
         // No broker can see what its clients trust.
         Stage::Started => context.out.note(&format!(
             "{next} is safe once applications, operators and Prometheus have the new ca.crt too"
@@ -444,6 +477,7 @@ mod tests {
             retired: Vec::new(),
             lists: Vec::new(),
             holders: Vec::new(),
+            replaced: Vec::new(),
         };
         let report = expected.compare(&response);
         assert_eq!(

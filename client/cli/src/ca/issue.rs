@@ -16,6 +16,7 @@ use super::holder::{self, Holder, Said};
 use super::revocations::{Revocations, record_issued};
 use super::show::report_written;
 use super::{At, bundle, days};
+use crate::security::shell_quoted;
 
 /// Long enough to forget it; `logctl ca show` remembers.
 pub const DAYS: u32 = 365;
@@ -31,7 +32,8 @@ pub struct Options {
     /// Issue client certificates for mTLS; the ACL principal is User:CN=NAME
     #[arg(id = USER, long = "user", value_name = "NAME", group = "holder", num_args = 1.., value_parser = holder::user)]
     user: Vec<String>,
-    /// Additional host name or IP address (subject alternative name) for these brokers
+    /// Additional host name or IP address (subject alternative name) for these brokers [default with --force: those of the
+    /// replaced certificate]
     #[arg(long, value_name = "HOST", conflicts_with = USER, value_parser = holder::additional)]
     name: Vec<String>,
     /// Validity period in days
@@ -69,13 +71,59 @@ pub fn run(context: &Context, options: &Options) -> Result<Exit, Failure> {
     let mut written = Vec::new();
     for holder in holders {
         let folder = options.at.folder.join(holder.name());
-        let (names, days) = (&options.name, options.days);
-        let issued = issue(&authority, &holder, &folder, names, days, options.force);
+        let issued = issue_or_replace(context, &authority, &holder, &folder, options);
         written.extend(issued.is_ok().then(|| folder.join(CERTIFICATE)));
         note(context, &mut tally, &authority, &folder, issued);
     }
     report_written(context, written)?;
     Ok(tally.exit())
+}
+
+/// A broker's new key keeps the names of the old one, unless `--name` gives others.
+fn issue_or_replace(
+    context: &Context,
+    authority: &Authority,
+    holder: &Holder,
+    folder: &Path,
+    options: &Options,
+) -> Result<(), Failure> {
+    let text = read_if_exists(&folder.join(CERTIFICATE))?.unwrap_or_default();
+    let replaced = Said::read(text.as_bytes()).ok();
+    let earlier = replaced
+        .as_ref()
+        .filter(|said| said.holder.as_ref() == Some(holder));
+    let earlier = earlier.map_or(&[][..], |said| &said.names);
+    let names = match (holder, options.name.is_empty()) {
+        (Holder::Broker(_), true) => earlier,
+        _ => &options.name,
+    };
+    issue(
+        authority,
+        holder,
+        folder,
+        names,
+        options.days,
+        options.force,
+    )?;
+    let name = holder.name();
+    let dropped = earlier
+        .iter()
+        .filter(|old| *old != name && !names.contains(old));
+    let dropped: Vec<_> = dropped.map(String::as_str).collect();
+    if !dropped.is_empty() {
+        context.out.warn(&format!(
+            "the new certificate of {name} is no longer valid for {}",
+            dropped.join(", ")
+        ));
+    }
+    let is_revoked = || Revocations::read(&authority.folder).is_ok_and(|all| all.covers(&text));
+    if replaced.is_some() && !is_revoked() {
+        let (ca, name) = (authority.folder.display(), shell_quoted(name));
+        context.out.note(&format!(
+            "the replaced key stays valid until `logctl ca revoke {ca} {name} --superseded`"
+        ));
+    }
+    Ok(())
 }
 
 /// `others`: names of a broker beside its own.

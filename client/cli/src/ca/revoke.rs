@@ -11,10 +11,12 @@ use logd_crypto::trusted_issuer;
 use logd_proto::pem;
 use serde::Serialize;
 
+use super::authority::Authority;
 use super::files::{CERTIFICATE, ISSUED, REVOCATION_LIST, read, read_if_exists};
 use super::holder::{Holder, Said};
 use super::revocations::Revocations;
-use super::{At, bundle};
+use super::{At, bundle, issue};
+use crate::expiry::days_left;
 use crate::operator::{Operator, Rpc};
 use crate::security;
 
@@ -23,7 +25,7 @@ use crate::security;
 pub struct Options {
     #[command(flatten)]
     pub(super) at: At,
-    /// Brokers or users; all certificates that were ever issued to them are revoked
+    /// Brokers or users; all certificates that the CA has recorded for them are revoked
     #[arg(value_name = "NAME", group = "certificates")]
     names: Vec<String>,
     /// Revoke the certificate in this file, and all others of its key
@@ -72,6 +74,12 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let folder = &options.at.folder;
     let mut revocations = Revocations::read(folder)?;
     let mut selected = Vec::new();
+    if !options.names.is_empty() && !has_complete_records(folder, &revocations)? {
+        context.out.warn(
+            "this CA may have issued certificates of which it has no record, as before logctl 0.1.4. A key that was replaced \
+             then stays valid: revoke it with --certificate FILE, or rotate the CA",
+        );
+    }
     for name in &options.names {
         selected.extend(issued_to(folder, name, options.superseded, &revocations)?);
     }
@@ -92,6 +100,48 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         folder.display()
     ));
     Ok(Exit::Done)
+}
+
+fn has_complete_records(folder: &Path, revocations: &Revocations) -> Result<bool, Failure> {
+    let has_file =
+        read_if_exists(&folder.join(ISSUED))?.is_some() || issue::folders(folder)?.is_empty();
+    Ok(has_file
+        && revocations
+            .signers()
+            .iter()
+            .all(Authority::records_certificates))
+}
+
+/// A key that `ca issue --force` or a rotation has replaced in its holder's directory.
+#[derive(Debug)]
+pub(super) struct ReplacedKey {
+    pub name: String,
+    pub key_id: String,
+    /// A certificate of it is from one of the directory's CAs, and is neither expired nor revoked.
+    pub is_valid: bool,
+}
+
+pub(super) fn replaced_keys(
+    folder: &Path,
+    revocations: &Revocations,
+) -> Result<Vec<ReplacedKey>, Failure> {
+    let mut current = Vec::new();
+    for directory in issue::folders(folder)? {
+        current.extend(holders_in(&read(&directory.join(CERTIFICATE))?));
+    }
+    let mut issued = holders_in(&read_if_exists(&folder.join(ISSUED))?.unwrap_or_default());
+    issued.retain(|old| {
+        current.iter().any(|now| now.name == old.name)
+            && current.iter().all(|now| now.key_id != old.key_id)
+    });
+    let replaced = issued.into_iter().map(|old| ReplacedKey {
+        is_valid: days_left(old.valid_until_ms / 1_000) > 0
+            && !revocations.covers(&old.section)
+            && is_own(&old, revocations),
+        name: old.name,
+        key_id: old.key_id,
+    });
+    Ok(replaced.collect())
 }
 
 /// The brokers' and users' certificates in a PEM text.
