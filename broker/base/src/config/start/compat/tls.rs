@@ -142,9 +142,13 @@ fn check_validation(t: &mut Translator<'_>, listener: &str) {
     }
     let revocation = jvm_option(t, "com.sun.net.ssl.checkRevocation");
     if let Some(option) = revocation.filter(|p| p.value.eq_ignore_ascii_case("true")) {
-        let why =
-            "logd does not check certificates for revocation: remove it if that is acceptable";
-        t.refuse(&option, why);
+        match t.native.get("tls.crl_file").is_some_and(|file| !file.is_empty()) {
+            true => t.overridden(&option, "tls.crl_file"),
+            false => t.refuse(
+                &option,
+                "logd checks revocation only with lists in a file, and fetches none: save your CAs' lists, and set LOGD_TLS__CRL_FILE",
+            ),
+        }
     }
 }
 

@@ -233,6 +233,9 @@ fn nothing_that_rejects_tokens_or_certificates_is_dropped() {
     ] {
         refused(in_image(&[&ssl, STORES, line], &[]), expected);
     }
+    let checks = "KAFKA_OPTS=-Dcom.sun.net.ssl.checkRevocation=true";
+    refused(in_image(&[&ssl, STORES, checks], &[]), "LOGD_TLS__CRL_FILE");
+    in_image(&[&ssl, STORES, checks, "LOGD_TLS__CRL_FILE=ca.crl"], &[]).unwrap();
 }
 
 #[test]
