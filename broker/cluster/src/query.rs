@@ -88,18 +88,15 @@ impl<'a, C> BrokerQuery<'a, C> {
             match call((self.client)(channel)).await {
                 Ok(response) => Ok(response.into_inner()),
                 Err(status) if status.code() == Code::Unimplemented => Err(QueryError::Unsupported),
-                // Only a failure of the transport has a source.
-                Err(status) if std::error::Error::source(&status).is_some() => Err(
-                    QueryError::Failed(match connector.refusal_alert(&broker.rpc).await {
-                        Some(alert) => format!(
-                            "it refuses the certificate of broker {} (TLS alert {alert}): check that the certificate is valid, \
-                             and that its CA is in every broker's tls.ca_file",
+                Err(status) => Err(QueryError::Failed(
+                    match connector.certificate_refusal(&broker.rpc, &status).await {
+                        Some(why) => format!(
+                            "broker {} cannot call it, because {why}",
                             self.cluster.node_id()
                         ),
                         None => status.message().to_owned(),
-                    }),
-                ),
-                Err(status) => Err(QueryError::Failed(status.message().to_owned())),
+                    },
+                )),
             }
         });
         let response = tokio::time::timeout(self.timeout, response).await;

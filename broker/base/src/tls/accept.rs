@@ -7,6 +7,7 @@ use super::{Acceptor, Stream};
 use crate::metrics;
 use crate::tasks::PanicRestart;
 use logd_crypto::Rejection;
+use rustls::AlertDescription;
 use socket2::{SockRef, TcpKeepalive};
 use std::collections::VecDeque;
 use std::future::Future;
@@ -50,8 +51,36 @@ pub async fn encrypted(socket: TcpStream, acceptor: Acceptor) -> Result<Stream, 
         .await
         .map_err(|error| match Rejection::of_stream(&error) {
             Some(rejection) => format!("its TLS handshake failed: its certificate {rejection}"),
-            None => format!("its TLS handshake failed: {error}"),
+            None => format!(
+                "its TLS handshake failed: {}{error}",
+                certificate_cause(&error)
+            ),
         })
+}
+
+/// Says whose certificate is the cause, which rustls' text does not.
+fn certificate_cause(error: &io::Error) -> &'static str {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(_)) => "this broker refuses its certificate: ",
+        Some(rustls::Error::AlertReceived(alert)) if is_about_certificate(*alert) => {
+            "it refuses this broker's certificate: "
+        }
+        _ => "",
+    }
+}
+
+/// Whether a peer has sent this alert because of the certificate that it was shown.
+pub fn is_about_certificate(alert: AlertDescription) -> bool {
+    matches!(
+        alert,
+        AlertDescription::BadCertificate
+            | AlertDescription::CertificateExpired
+            | AlertDescription::CertificateRevoked
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::DecryptError
+            | AlertDescription::UnknownCA
+            | AlertDescription::UnsupportedCertificate
+    )
 }
 
 /// Accepts until nobody receives any more. `ready` turns a socket into a connection, or says why not.

@@ -21,7 +21,7 @@ mod stream;
 mod subject;
 mod warnings;
 
-pub use accept::{accept, encrypted, speaks_tls};
+pub use accept::{accept, encrypted, is_about_certificate, speaks_tls};
 use ahead::Ahead;
 pub use certificates::{Acceptor, Certificates};
 pub use contents::TlsError;

@@ -22,6 +22,7 @@ pub(super) const WITNESS_HEADER: &str = "logd-witness";
 pub struct PeerClient {
     address: String,
     broker: Arc<dyn PeerChannel>,
+    connector: Connector,
 }
 
 impl PeerClient {
@@ -36,6 +37,7 @@ impl PeerClient {
             Ok(Self {
                 address: address.to_owned(),
                 broker,
+                connector: connector.clone(),
             })
         })
     }
@@ -54,10 +56,14 @@ impl PeerClient {
         match tokio::time::timeout(timeout, call).await {
             Err(_) => Err(RpcError::TimedOut { address, timeout }),
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(RpcError::Refused {
-                address,
-                why: format!("{}: {}", status.code(), status.message()),
-            }),
+            // Never `Unreachable`, because the request may have taken effect before its connection ended.
+            Ok(Err(status)) => {
+                let why = match self.connector.certificate_refusal(&address, &status).await {
+                    Some(why) => format!("that {why}"),
+                    None => format!("{}: {}", status.code(), status.message()),
+                };
+                Err(RpcError::Refused { address, why })
+            }
         }
     }
 

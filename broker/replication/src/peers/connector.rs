@@ -7,19 +7,21 @@
 use super::endpoint::{RpcError, endpoint, unreachable};
 use super::transport::{PeerChannel, PeerNetwork};
 use crate::config::start::TlsMode;
-use crate::tls::{Certificates, broker_names};
+use crate::tls::{Certificates, broker_names, is_about_certificate};
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tonic::Status;
 use tonic::codegen::http::Uri;
 use tonic::transport::Channel;
 
@@ -106,9 +108,18 @@ impl Connector {
         self.channel(address).await.map(|(channel, _)| channel)
     }
 
+    /// Why a call to `address` failed, if the cause is that the peer refuses this broker's certificate.
+    pub async fn certificate_refusal(&self, address: &str, status: &Status) -> Option<String> {
+        // Only a failure of the transport has a source.
+        std::error::Error::source(status)?;
+        self.refusal_alert(address)
+            .await
+            .map(|alert| refusal(&alert))
+    }
+
     /// The TLS alert with which a peer refuses this broker's connections, if it does. In TLS 1.3 it follows the client's
     /// handshake, so a gRPC call sees only that its connection has closed.
-    pub fn refusal_alert<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Option<String>> {
+    fn refusal_alert<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Option<String>> {
         Box::pin(async move {
             let security = self
                 .security
@@ -124,7 +135,9 @@ impl Connector {
                 .ok()?
                 .err()?;
             match error.get_ref()?.downcast_ref::<rustls::Error>()? {
-                rustls::Error::AlertReceived(alert) => Some(format!("{alert:?}")),
+                rustls::Error::AlertReceived(alert) if is_about_certificate(*alert) => {
+                    Some(format!("{alert:?}"))
+                }
                 _ => None,
             }
         })
@@ -154,10 +167,20 @@ impl Connector {
             else {
                 return plainly().await;
             };
-            match encrypted(address, security).await {
+            let has_handshake = Arc::new(AtomicBool::new(false));
+            match encrypted(address, security, has_handshake.clone()).await {
                 Ok(channel) => Ok((channel, true)),
                 Err(nobody @ RpcError::ConnectionRefused { .. }) => Err(nobody),
                 Err(_) if self.mode() == TlsMode::Optional => plainly().await,
+                Err(why) if has_handshake.load(Ordering::Relaxed) => {
+                    Err(match self.refusal_alert(address).await {
+                        Some(alert) => RpcError::Unreachable {
+                            address: address.to_owned(),
+                            why: refusal(&alert),
+                        },
+                        None => why,
+                    })
+                }
                 Err(why) => Err(why),
             }
         })
@@ -173,7 +196,18 @@ async fn handshake(uri: &Uri, config: Arc<ClientConfig>) -> io::Result<TlsStream
     TlsConnector::from(config).connect(name, socket).await
 }
 
-async fn encrypted(address: &str, security: &Security) -> Result<Channel, RpcError> {
+fn refusal(alert: &str) -> String {
+    let remedy =
+        "check that it is valid and not revoked, and that its CA is in every broker's tls.ca_file";
+    format!("it refuses the calling broker's certificate (TLS alert {alert}): {remedy}")
+}
+
+/// Sets `has_handshake` once this side has accepted the peer.
+async fn encrypted(
+    address: &str,
+    security: &Security,
+    has_handshake: Arc<AtomicBool>,
+) -> Result<Channel, RpcError> {
     let security = security.clone();
     let connect = move |uri: Uri| {
         let Security {
@@ -181,6 +215,7 @@ async fn encrypted(address: &str, security: &Security) -> Result<Channel, RpcErr
             peers,
             ..
         } = security.clone();
+        let has_handshake = has_handshake.clone();
         async move {
             let stream = handshake(&uri, certificates.now().client()).await?;
             let chain = stream
@@ -193,7 +228,10 @@ async fn encrypted(address: &str, security: &Security) -> Result<Channel, RpcErr
                 .first()
                 .is_some_and(|certificate| !broker_names(certificate, &peers).is_empty())
             {
-                true => Ok(TokioIo::new(certificates.until_revoked(stream, &chain))),
+                true => {
+                    has_handshake.store(true, Ordering::Relaxed);
+                    Ok(TokioIo::new(certificates.until_revoked(stream, &chain)))
+                }
                 false => Err(io::Error::other(
                     "the certificate that it shows is not a broker's (rpc.peers says which are; a star in a dns: pattern matches one label)",
                 )),
