@@ -108,7 +108,7 @@ ONLY_IN_ALL = (
     Stage("helm", 2),
     Stage("containers", 1.5),
     Stage("dump-tool", 0.5),
-    Stage("certificates", 2),
+    Stage("certificates", 3),
     Stage("real-data", 1),
     Stage("kafka-tools", 5),
     Stage("haproxy", 0.5),

@@ -40,6 +40,7 @@ pub fn check_certificates(config: &Config) -> Result<Vec<String>, TlsError> {
             )),
         }
     }
+    let mut trusted = Vec::new();
     for files in config.tls.iter().chain(own) {
         let mut material = match Material::read(files) {
             Err(error) if std::fs::File::open(&error.path).is_err() => {
@@ -60,7 +61,12 @@ pub fn check_certificates(config: &Config) -> Result<Vec<String>, TlsError> {
             warnings.extend(check.at_start(&material, config.rpc.tls)?);
         }
         warnings.extend(check.advertised_name_warnings(files, &material));
+        trusted.extend_from_slice(material.trusted());
         warnings.extend(material.warnings);
+    }
+    if let Some((path, lists)) = &revocations {
+        let gaps = lists.gaps(&trusted).into_iter();
+        warnings.extend(gaps.map(|gap| TlsError::new(path, gap).to_string()));
     }
     Ok(warnings)
 }

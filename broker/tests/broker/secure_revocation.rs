@@ -4,10 +4,12 @@ use crate::common::pki::{ADMIN, Pki, about, connect, tls};
 use crate::common::{Broker, PATIENCE, free_addresses, until, until_seen};
 use crate::secure_cluster::{operator, seeds};
 use crate::secure_files::is_served;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use logd_proto::rpc::admin::HealthRequest;
 use rcgen::{
     BasicConstraints, CertificateRevocationListParams, CertifiedIssuer, IsCa, KeyIdMethod, KeyPair,
-    RevokedCertParams, date_time_ymd,
+    RevokedCertParams, SigningKey, date_time_ymd,
 };
 use std::fs;
 use std::net::SocketAddr;
@@ -36,6 +38,55 @@ fn list(pki: &Pki, year: i32, serials: &[&[u8]]) -> String {
         .signed_by(&pki.authority)
         .and_then(|list| list.pem())
         .expect("a list")
+}
+
+/// A list that rcgen cannot write: its issuer is a PrintableString, as in those of cfssl, and it may be a delta list of `base`.
+fn printable_list(pki: &Pki, serial: u8, base: Option<u8>) -> String {
+    fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+        let content = parts.concat();
+        let length = match u16::try_from(content.len())
+            .expect("a short element")
+            .to_be_bytes()
+        {
+            [0, short @ ..128] => vec![short],
+            [0, low] => vec![0x81, low],
+            [high, low] => vec![0x82, high, low],
+        };
+        [vec![tag], length, content].concat()
+    }
+    let sequence = |parts: &[&[u8]]| element(0x30, parts);
+    let ecdsa_with_sha384 = sequence(&[b"\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x03"]);
+    let common_name = sequence(&[
+        b"\x06\x03\x55\x04\x03",
+        &element(0x13, &[b"rcgen self signed cert"]),
+    ]);
+    let (issuer, time) = (
+        sequence(&[&element(0x31, &[&common_name])]),
+        element(0x17, &[b"250101000000Z"]),
+    );
+    let entries = sequence(&[&sequence(&[&[2, 1, serial], &time])]);
+    let delta = base.map_or_else(Vec::new, |base| {
+        let indicator = sequence(&[b"\x06\x03\x55\x1d\x1b\x01\x01\xff", &[4, 3, 2, 1, base]]);
+        element(0xa0, &[&sequence(&[&indicator])])
+    });
+    let signed = sequence(&[
+        &[2, 1, 1],
+        &ecdsa_with_sha384,
+        &issuer,
+        &time,
+        &entries,
+        &delta,
+    ]);
+    let signature = pki.authority.key().sign(&signed).expect("a signature");
+    let list = sequence(&[
+        &signed,
+        &ecdsa_with_sha384,
+        &element(3, &[&[0], &signature]),
+    ]);
+    format!(
+        "-----BEGIN X509 CRL-----\n{}\n-----END X509 CRL-----\n",
+        BASE64_STANDARD.encode(list)
+    )
 }
 
 fn replace(path: &Path, contents: &str) {
@@ -166,6 +217,50 @@ async fn an_expired_or_unusable_list_still_revokes_also_after_a_restart() {
         !broker.is_running()
     });
     pki.until_said("there is no revocation list in it");
+}
+
+#[tokio::test]
+async fn a_delta_list_in_place_of_its_base_keeps_the_earlier_revocations_and_raises_the_alert() {
+    let (pki, place) = (Pki::new(), free_addresses());
+    let (earlier, later) = (user(&pki, &pki, "ann", 7), user(&pki, &pki, "bob", 8));
+    let (base, delta) = (list(&pki, 2999, &[&[7]]), printable_list(&pki, 8, Some(1)));
+    replace(&pki.path("ca.crl"), &base);
+    let mut broker = Broker::spawn_with(place, "", &settings(&pki, "kafka-1"));
+    broker.wait();
+    until("the list is saved", || {
+        broker.data.path().join("revocation-lists").exists()
+    });
+
+    replace(&pki.path("ca.crl"), &delta);
+    for _ in 0..2 {
+        broker.kill_and_restart();
+        assert!(!is_admitted(&earlier, place[0]).await && !is_admitted(&later, place[0]).await);
+        assert!(is_admitted(&pki.user(ADMIN), place[0]).await);
+        until_problem(&broker, "incomplete", true).await;
+    }
+    pki.until_said("base list is missing");
+
+    replace(&pki.path("ca.crl"), &(base + &delta));
+    until_problem(&broker, "incomplete", false).await;
+    assert!(!is_admitted(&earlier, place[0]).await && !is_admitted(&later, place[0]).await);
+}
+
+#[test]
+fn a_list_revokes_whatever_string_type_its_issuer_has() {
+    let pki = Pki::new();
+    let lists = logd_crypto::RevocationLists::parse(printable_list(&pki, 7, None).as_bytes())
+        .expect("a list");
+    let trusted = [pki.authority.der().clone()];
+    for (serial, is_revoked) in [(7_u64, true), (8, false)] {
+        let mut params = about("ann", &[]);
+        params.serial_number = Some(serial.into());
+        let certificate = params.signed_by(&KeyPair::generate().expect("a key"), &pki.authority);
+        assert_eq!(
+            lists.revokes(certificate.expect("a certificate").der(), &[], &trusted),
+            is_revoked
+        );
+    }
+    assert_eq!(lists.gaps(&trusted), []);
 }
 
 #[tokio::test]

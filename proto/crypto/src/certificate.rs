@@ -51,7 +51,7 @@ pub(crate) fn parse_all<'a>(
 }
 
 /// An algorithm that does not fit the key fails before it hashes the message.
-pub(crate) fn has_signed(signer: &X509Certificate<'_>, message: &[u8], signature: &[u8]) -> bool {
+fn has_signed(signer: &X509Certificate<'_>, message: &[u8], signature: &[u8]) -> bool {
     let key = &signer.public_key().subject_public_key.data;
     let mut algorithms = provider().signature_verification_algorithms.all.iter();
     algorithms.any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok())

@@ -11,6 +11,7 @@ mod ecdsa;
 mod error;
 mod expiration;
 mod identity;
+mod name;
 mod pinning;
 mod pkcs12;
 mod provider;
@@ -27,6 +28,8 @@ pub use expiration::chain_expiration;
 pub use identity::Identity;
 pub use provider::provider;
 pub use rejection::Rejection;
-pub use revocation::{RevocationList, RevocationListError, RevocationLists, key_serial};
+pub use revocation::{
+    RevocationGap, RevocationList, RevocationListError, RevocationLists, key_serial,
+};
 pub use secret::{Password, Secret, read_file};
 pub use trust::TrustStore;

@@ -7,7 +7,7 @@ use super::table::{
 use super::{CORE, counter, gauge};
 use metrics_exporter_prometheus::PrometheusRecorder;
 
-const REVOCATION_PROBLEMS: [&str; 2] = ["expired", "unusable"];
+const REVOCATION_PROBLEMS: [&str; 3] = ["expired", "incomplete", "unusable"];
 
 /// Exports these counters at zero, because `increase()` misses the event that creates a series.
 pub(super) fn register(recorder: &PrometheusRecorder) {
@@ -59,9 +59,12 @@ pub fn tls_certificate_left(seconds: f64) {
     gauge(&CORE.recorder, &TLS_CERTIFICATE_SECONDS, &[]).set(seconds);
 }
 
-/// Whether a list in `tls.crl_file` has expired, and whether the file cannot be reloaded.
-pub fn set_tls_revocation_problems(expired: bool, unusable: bool) {
-    for (problem, is_present) in REVOCATION_PROBLEMS.into_iter().zip([expired, unusable]) {
+/// Whether a list in `tls.crl_file` has expired, whether one may miss revocations, and whether the file cannot be reloaded.
+pub fn set_tls_revocation_problems(expired: bool, incomplete: bool, unusable: bool) {
+    for (problem, is_present) in REVOCATION_PROBLEMS
+        .into_iter()
+        .zip([expired, incomplete, unusable])
+    {
         gauge(&CORE.recorder, &TLS_REVOCATION_PROBLEM, &[problem]).set(f64::from(is_present));
     }
 }

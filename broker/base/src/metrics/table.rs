@@ -84,7 +84,7 @@ declare_metrics! {
     TLS_RELOADS: Counter = "logd_tls_reloads_total", labels ["outcome"];
     /// time until the first of this broker's certificates or of their CAs expires; absent without a certificate
     TLS_CERTIFICATE_SECONDS: Gauge = "logd_tls_certificate_remaining_seconds";
-    /// 1 while a list in tls.crl_file has expired (expired), or the file cannot be reloaded (unusable)
+    /// 1 while a list in tls.crl_file has expired (expired), may miss revocations (incomplete), or the file cannot be reloaded (unusable)
     TLS_REVOCATION_PROBLEM: Gauge = "logd_tls_revocation_list_problem", labels ["problem"];
     /// memory used by large requests that are being received or processed
     REQUEST_BYTES_HELD: Gauge = "logd_kafka_request_bytes_held";

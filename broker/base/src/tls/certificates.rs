@@ -26,6 +26,8 @@ pub struct Certificates {
     pub(super) reload_error: watch::Receiver<Option<TlsError>>,
     /// The same for `tls.crl_file`.
     pub(super) revocation_error: watch::Receiver<Option<TlsError>>,
+    /// Why its lists may miss revocations.
+    pub(super) revocation_gaps: watch::Receiver<Vec<TlsError>>,
     pub(super) clients: Arc<Mutex<ClientCertificateTable>>,
 }
 

@@ -31,6 +31,8 @@ pub struct CertificateReloader {
     revocation_file: Option<RevocationFile>,
     /// Why `tls.crl_file` could not be reloaded.
     revocation_error: watch::Sender<Option<TlsError>>,
+    /// Why its lists may miss revocations.
+    revocation_gaps: watch::Sender<Vec<TlsError>>,
 }
 
 #[derive(Debug)]
@@ -59,6 +61,7 @@ impl CertificateReloader {
             live: watched.live.subscribe(),
             reload_error: watched.refused.subscribe(),
             revocation_error: self.revocation_error.subscribe(),
+            revocation_gaps: self.revocation_gaps.subscribe(),
             clients: Arc::default(),
         };
         self.watched.push(watched);
@@ -168,6 +171,11 @@ impl CertificateReloader {
         {
             error!(%why, "the revocation lists cannot be reloaded or saved; the last usable ones stay in force");
         }
+        if self.revocation_gaps.send_replace(file.gaps.clone()) != file.gaps {
+            for why in &file.gaps {
+                error!(%why, "a revoked certificate may be admitted");
+            }
+        }
         self.revocation_file = Some(file);
         Ok(())
     }
@@ -186,6 +194,7 @@ impl CertificateReloader {
         }
         metrics::set_tls_revocation_problems(
             !expired.is_empty(),
+            !self.revocation_gaps.borrow().is_empty(),
             self.revocation_error.borrow().is_some(),
         );
     }

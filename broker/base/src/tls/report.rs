@@ -46,6 +46,13 @@ impl Certificates {
         });
         let errors =
             [&self.reload_error, &self.revocation_error].map(|error| error.borrow().clone());
+        let mut errors: Vec<_> = errors.iter().flatten().map(ToString::to_string).collect();
+        errors.extend(
+            self.revocation_gaps
+                .borrow()
+                .iter()
+                .map(|gap| format!("all of {gap}")),
+        );
         api::CertificateSet {
             listener: self.listener.clone().unwrap_or_default(),
             own: describe(&material.chain, trusted),
@@ -55,7 +62,7 @@ impl Certificates {
                 .filter_map(|ca| describe(ca, &[]))
                 .collect(),
             revocation_lists: lists.collect(),
-            errors: errors.iter().flatten().map(ToString::to_string).collect(),
+            errors,
             clients: clients.collect(),
             clients_incomplete,
         }

@@ -1,8 +1,11 @@
 //! The file `tls.crl_file`, and the copy of its last usable contents in the data directory.
 //!
-//! Revocation never fails open: while the file is unusable, the previous lists stay in force, also after a restart. All methods block.
+//! Revocation never fails open: while the file is unusable, the previous lists stay in force, also after a restart. So does the
+//! base of a delta list that has replaced it. All methods block.
 
 use super::contents::TlsError;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use logd_crypto::{RevocationLists, read_file};
 use rustls::pki_types::CertificateDer;
 use std::fs::{self, File};
@@ -16,12 +19,16 @@ const SAVED_COPY: &str = "revocation-lists";
 pub(super) struct RevocationFile {
     path: PathBuf,
     data_dir: PathBuf,
-    /// The bytes from which `lists` was parsed.
+    /// The last usable contents, and their lists.
     contents: Arc<[u8]>,
+    parsed: Arc<RevocationLists>,
     is_saved: bool,
+    /// The lists in force.
     pub lists: Arc<RevocationLists>,
     /// Why `lists` may differ from the file, or from the saved copy.
     pub error: Option<TlsError>,
+    /// Why the file's lists may miss revocations.
+    pub gaps: Vec<TlsError>,
 }
 
 impl RevocationFile {
@@ -35,9 +42,11 @@ impl RevocationFile {
             path: path.to_owned(),
             data_dir: data_dir.to_owned(),
             contents: Arc::default(),
+            parsed: Arc::default(),
             is_saved: false,
             lists: Arc::default(),
             error: None,
+            gaps: Vec::new(),
         };
         if let Err(error) = file.load(path, trusted) {
             // The copy was checked against the CAs of its time.
@@ -45,12 +54,14 @@ impl RevocationFile {
                 .map_err(|_| error.clone())?;
             (file.is_saved, file.error) = (true, Some(error));
         }
+        file.find_gaps(trusted);
         Ok(file)
     }
 
     /// `may_save` is false until the broker has locked the data directory.
     pub fn reload(&mut self, trusted: &[CertificateDer<'_>], may_save: bool) {
         self.error = self.load(&self.path.clone(), trusted).err();
+        self.find_gaps(trusted);
         if may_save && !self.is_saved {
             match self.save() {
                 Ok(()) => self.is_saved = true,
@@ -68,8 +79,27 @@ impl RevocationFile {
         lists
             .check_signatures(trusted)
             .map_err(|why| TlsError::new(path, why))?;
-        (self.contents, self.lists, self.is_saved) = (contents.into(), Arc::new(lists), false);
+        let parsed = Arc::new(lists);
+        self.lists = match parsed.lacks_base() {
+            true => Arc::new(parsed.with_bases_from(&self.earlier_lists())),
+            false => parsed.clone(),
+        };
+        (self.contents, self.parsed, self.is_saved) = (contents.into(), parsed, false);
         Ok(())
+    }
+
+    /// The lists in force, or at the start those of the saved copy.
+    fn earlier_lists(&self) -> Arc<RevocationLists> {
+        if !self.contents.is_empty() {
+            return self.lists.clone();
+        }
+        let copy = read_file(&self.data_dir.join(SAVED_COPY)).unwrap_or_default();
+        Arc::new(RevocationLists::parse(&copy).unwrap_or_default())
+    }
+
+    fn find_gaps(&mut self, trusted: &[CertificateDer<'_>]) {
+        let gaps = self.parsed.gaps(trusted).into_iter();
+        self.gaps = gaps.map(|gap| TlsError::new(&self.path, gap)).collect();
     }
 
     /// Each attempt writes a new file, so it does not depend on an earlier fsync that failed.
@@ -77,7 +107,18 @@ impl RevocationFile {
         let copy = self.data_dir.join(SAVED_COPY);
         let temporary = copy.with_extension("new");
         let mut file = File::create(&temporary)?;
-        file.write_all(&self.contents)?;
+        if Arc::ptr_eq(&self.lists, &self.parsed) {
+            file.write_all(&self.contents)?;
+        } else {
+            for list in self.lists.encoded() {
+                let lines: Vec<_> = list.chunks(48).map(|line| BASE64.encode(line)).collect();
+                let body = lines.join("\n");
+                file.write_all(
+                    format!("-----BEGIN X509 CRL-----\n{body}\n-----END X509 CRL-----\n")
+                        .as_bytes(),
+                )?;
+            }
+        }
         file.sync_data()?;
         fs::rename(temporary, copy)?;
         File::open(&self.data_dir)?.sync_all()
