@@ -228,6 +228,14 @@ groups:
           description: "The earlier revocations stay in force, but newer ones may be missing. `logctl security certificates` names the cause."
           runbook: "docs/alerts.md#logdrevocationliststale"
 
+      - alert: LogdPortClosed
+        expr: logd_ports_closed{job="logd"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has closed {{ $value }} of its ports"
+          description: "The broker cannot enforce a security setting there, and refuses every client. `logctl cluster health` names the port and the cause."
+          runbook: "docs/alerts.md#logdportclosed"
+
       - alert: LogdTransactionOpen
         expr: logd_transaction_open_seconds{job="logd"} > 600
         labels: { severity: warning }

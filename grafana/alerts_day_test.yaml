@@ -70,6 +70,17 @@ tests:
         exp_samples:
           - { labels: '{problem="expired"}', value: 1 }
 
+  - name: one broker closes a port
+    interval: 5m
+    input_series:
+      - { series: 'logd_ports_closed{job="logd",instance="a"}', values: "0 1 1" }
+      - { series: 'logd_ports_closed{job="logd",instance="b"}', values: "0x2" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="LogdPortClosed",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{instance="a"}', value: 1 }
+
   - name: certificates that expire within a month, or have expired
     interval: 5m
     input_series:

@@ -4,15 +4,16 @@ pub mod banner;
 mod documented;
 pub mod healthcheck;
 
-use crate::config::live::{Applies, SETTINGS};
+use crate::config::live::{Applies, ConfigSnapshot, SETTINGS};
 use crate::config::start::{
-    Config, LoadedConfig, Mistakes, NO_AUTH_METHOD, Origin, Overrides, is_kafka_variable,
-    load_with_errors, mistakes,
+    Config, LoadedConfig, Mistakes, Origin, Overrides, is_kafka_variable, load_with_errors,
+    mistakes,
 };
 use anyhow::Context as _;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::io::IsTerminal;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// A partitioned, replicated log broker that speaks the Kafka protocol.
 ///
@@ -179,16 +180,10 @@ impl Flags {
             wrong.extend(mistakes(&loaded.raw).iter().map(|m| loaded.placed(m)));
         }
         all_right(wrong)?;
-        let insists = loaded.origins.get("auth.required") != Some(&Origin::Default);
         let mut config = loaded.resolve().context(UNUSABLE)?;
         config.rpc.by_flag = self.rpc_tls.is_some();
         config.limits.requests_in_flight_is_set =
             loaded.origins.get("limits.requests_in_flight") != Some(&Origin::Default);
-        if insists && config.written.auth.required && !config.authenticates() {
-            config
-                .warnings
-                .push(format!("`auth.required` is true, but {NO_AUTH_METHOD}"));
-        }
         config.notes.extend(loaded.without_effect);
         if let Some(first) = loaded.services.first() {
             let more = match loaded.services.len() - 1 {
@@ -288,6 +283,24 @@ pub fn check(flags: &Flags) -> anyhow::Result<String> {
     config.warnings.extend(tls_warnings);
     let login_warnings = crate::node::check_authentication(&config).context(UNUSABLE)?;
     config.warnings.extend(login_warnings);
+    let enforced = crate::node::with_stored_settings(&config).unwrap_or_else(|why| {
+        config.warnings.push(format!(
+            "the dynamic settings in the data directory were not checked, and could close a port; run this as the broker's user: {why}"
+        ));
+        ConfigSnapshot::resolve(&config, None, Arc::default()).0.config
+    });
+    let mut wrong: Vec<_> = enforced
+        .closed_ports()
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    for setting in enforced.ineffective_settings {
+        match setting.is_forced {
+            true => wrong.push(setting.message),
+            false => config.warnings.push(setting.message),
+        }
+    }
+    all_right(wrong)?;
     let origins = flags.load()?.origins;
     crate::node::load_resources(&config).context(UNUSABLE)?;
     let changed = origins.values().filter(|o| **o != Origin::Default).count();
@@ -376,21 +389,24 @@ mod tests {
     }
 
     #[test]
-    fn who_wants_names_where_nobody_has_one_is_warned() {
-        let warned = |lines: &str| {
-            let file = tempfile::NamedTempFile::new().unwrap();
-            std::fs::write(file.path(), format!("[auth]\n{lines}\n")).unwrap();
+    fn the_check_fails_if_a_login_is_required_and_impossible() {
+        let (file, data) = (
+            tempfile::NamedTempFile::new().unwrap(),
+            tempfile::tempdir().unwrap(),
+        );
+        let passes = |lines: &str| {
+            let text = format!("node.data_dir = {:?}\n[auth]\n{lines}\n", data.path());
+            std::fs::write(file.path(), text).unwrap();
             let line = [
                 "logd".as_ref(),
                 "--config".as_ref(),
                 file.path().as_os_str(),
             ];
-            let config = Cli::parse_from(line).settings.resolve().unwrap();
-            config.warnings.iter().any(|w| w.contains("auth.required"))
+            check(&Cli::parse_from(line).settings).is_ok()
         };
-        assert!(warned("required = true"));
-        assert!(!warned("") && !warned("required = false"));
-        assert!(!warned("required = true\nmechanisms = [\"SCRAM-SHA-256\"]"));
+        assert!(!passes("required = true"));
+        assert!(passes("") && passes("required = false"));
+        assert!(passes("required = true\nmechanisms = [\"SCRAM-SHA-256\"]"));
     }
 
     #[test]

@@ -55,6 +55,7 @@ pub use member::Member;
 pub use rescue::{RecoverError, recover_metadata};
 pub use resources::{ResourcesError, load_resources};
 pub use storage_tasks::spawn_storage_tasks;
+pub use stored_config::with_stored_settings;
 
 use crate::admin::{Health, Phase};
 use crate::cluster::Cluster;

@@ -45,7 +45,7 @@ impl OptionalService for ConsoleService {
             cluster: broker.cluster.clone(),
             settings: broker.settings.clone(),
             authorizer: broker.authorizer.clone(),
-            passwords: context.passwords.clone(),
+            logins: context.logins.clone(),
             operator: context.operator.clone(),
             clients: context.clients.clone(),
             tree: find_service(started).and_then(ZooKeeperService::port),

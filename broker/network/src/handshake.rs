@@ -4,12 +4,13 @@
 //! Not here: passwords (`login`).
 
 use logd_base::access::Principal;
-use logd_base::config::start::{ClientCertificates, TlsMode};
-use logd_base::login::Admission;
+use logd_base::config::start::{ClientCertificates, ListenerSecurity, TlsMode};
+use logd_base::login::{Access, Admission, ConnectionFacts, PortKind, Refusal};
 use logd_base::metrics;
-use logd_base::tls::{Certificates, Stream, speaks_tls, subject};
+use logd_base::tls::{Certificates, Stream, speaks_tls};
 use std::error::Error as _;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -21,6 +22,7 @@ const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
 /// Detects TLS and performs its handshake, by the current settings of a listener.
 #[derive(Debug, Clone)]
 pub struct Handshaker {
+    pub port: PortKind,
     /// Changes at once.
     pub admission: watch::Receiver<Arc<Admission>>,
     /// Absent: nobody can speak TLS.
@@ -30,7 +32,7 @@ pub struct Handshaker {
 /// A client whose stream is ready.
 pub struct ClientStream {
     pub stream: Stream,
-    pub encrypted: bool,
+    pub facts: ConnectionFacts,
     pub certified: Option<Principal>,
 }
 
@@ -46,10 +48,8 @@ pub enum HandshakeError {
     Timeout,
     #[error("the TLS handshake failed: {0}")]
     Handshake(String),
-    #[error("the subject of the client's certificate cannot be read")]
-    NoSubject,
-    #[error("no rule of auth.certificate_rules fits the certificate of {0:?}")]
-    NoRule(String),
+    #[error(transparent)]
+    Refused(#[from] Refusal),
 }
 
 impl Handshaker {
@@ -64,21 +64,45 @@ impl Handshaker {
     pub async fn handshake(
         &self,
         socket: TcpStream,
+        peer: IpAddr,
         first_byte_timeout: Duration,
     ) -> Result<ClientStream, HandshakeError> {
-        let terms = self.admission.borrow().terms.clone();
+        let admission = self.admission.borrow().clone();
+        let terms = &admission.terms;
+        let stream = self.negotiate(socket, terms, first_byte_timeout).await?;
+        let (encrypted, certificate) = (!matches!(stream, Stream::Plain(_)), stream.certificate());
+        let certificate = certificate.map(|der| &der[..]);
+        let facts = admission
+            .logins
+            .connection_facts(peer, encrypted, certificate);
+        let certified = match self.port.decide(terms, &facts) {
+            Ok(Access::Certified(owner)) => Some(owner),
+            Ok(Access::Anonymous | Access::CredentialsRequired) => None,
+            Err(Refusal::TlsRequired) => return Err(HandshakeError::Plain),
+            Err(refusal) => return Err(refusal.into()),
+        };
+        Ok(ClientStream {
+            stream,
+            facts,
+            certified,
+        })
+    }
+
+    /// Speaks TLS if the listener has it and the client begins with it.
+    async fn negotiate(
+        &self,
+        socket: TcpStream,
+        terms: &ListenerSecurity,
+        first_byte_timeout: Duration,
+    ) -> Result<Stream, HandshakeError> {
         let certificates = self.certificates.as_ref();
         let (Some(certificates), true) = (certificates, terms.tls != TlsMode::Off) else {
-            return Ok(plain(socket));
+            return Ok(Stream::Plain(socket));
         };
-        let Ok(Ok(encrypted)) = tokio::time::timeout(first_byte_timeout, speaks_tls(&socket)).await
-        else {
-            return Err(HandshakeError::Silent);
-        };
-        match (encrypted, terms.tls) {
-            (true, _) => {}
-            (_, TlsMode::Optional) => return Ok(plain(socket)),
-            _ => return Err(HandshakeError::Plain),
+        match tokio::time::timeout(first_byte_timeout, speaks_tls(&socket)).await {
+            Ok(Ok(true)) => {}
+            Ok(Ok(false)) => return Ok(Stream::Plain(socket)),
+            _ => return Err(HandshakeError::Silent),
         }
         let acceptor = certificates.acceptor(terms.client_certificates);
         let accepted = tokio::time::timeout(HANDSHAKE_DEADLINE, acceptor.accept(socket)).await;
@@ -89,42 +113,7 @@ impl Handshaker {
         let stream = accepted.map_err(|_| failed(HandshakeError::Timeout))?;
         let stream =
             stream.map_err(|error| failed(HandshakeError::Handshake(explained(&error))))?;
-        let stream = stream.for_frames();
-        let certified = match terms.client_certificates {
-            ClientCertificates::None => None,
-            _ => self.owner(stream.certificate())?,
-        };
-        Ok(ClientStream {
-            stream,
-            encrypted: true,
-            certified,
-        })
-    }
-
-    fn owner(
-        &self,
-        certificate: Option<&rustls::pki_types::CertificateDer<'_>>,
-    ) -> Result<Option<Principal>, HandshakeError> {
-        let Some(certificate) = certificate else {
-            return Ok(None);
-        };
-        let subject = subject(certificate).ok_or(HandshakeError::NoSubject)?;
-        let admission = self.admission.borrow().clone();
-        match admission
-            .certificate_rules
-            .principal(&subject.name, &subject.legacy_name)
-        {
-            Some(owner) => Ok(Some(owner)),
-            None => Err(HandshakeError::NoRule(subject.name)),
-        }
-    }
-}
-
-fn plain(socket: TcpStream) -> ClientStream {
-    ClientStream {
-        stream: Stream::Plain(socket),
-        encrypted: false,
-        certified: None,
+        Ok(stream.for_frames())
     }
 }
 

@@ -17,7 +17,7 @@ mod unread;
 
 pub use accept_rate::{AcceptRate, PAUSE_MAX};
 pub use clients::{ClientIdentity, ClientRegistration, ClientRegistry};
-pub use close_log::{log_closed, log_rejected, record_tls_client, tls_client};
+pub use close_log::{record_tls_client, tls_client};
 pub use deadlines::{ConnectionTimeouts, Deadlines, IoState, TimeoutKind};
 pub use handshake::{ClientStream, HandshakeError, Handshaker};
 pub use inbox::Inbox;
@@ -25,5 +25,6 @@ pub use limits::{ConnectionLimitError, ConnectionPermit, FREE_BYTES, MemoryPermi
 pub use listener::{
     BindError, ConnectionLimits, Listener, ListenerSettings, Protocol, SocketServer,
 };
+pub use logd_base::login::{log_closed, log_rejected};
 pub use quotas::{ProtocolQuotas, Throttles};
 pub use unread::ReadProgress;

@@ -1,9 +1,9 @@
 //! Listening sockets, and the tasks that serve the connections they accept.
 
-use crate::close_log::log_closed;
 use crate::deadlines::ConnectionTimeouts;
 use crate::limits::{ConnectionLimitError, SharedLimits};
 use logd_base::login::Admission;
+use logd_base::login::log_closed;
 use socket2::{Domain, Socket, Type};
 use std::future::Future;
 use std::io;

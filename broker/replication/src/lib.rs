@@ -7,4 +7,4 @@ pub mod raft;
 #[cfg(any(test, feature = "test-support"))]
 pub mod test_support;
 
-use logd_base::{config, metrics, tls};
+use logd_base::{config, login, metrics, tls};

@@ -118,6 +118,7 @@ impl OptionalService for S3Service {
         let security = SecurityParts {
             authorizer: broker.authorizer.clone(),
             settings: broker.settings.clone(),
+            logins: context.logins.clone(),
             master_secret,
             limits: context.server.limits().clone(),
             quotas: ProtocolQuotas::new(LISTENER, broker.cluster.watch()),

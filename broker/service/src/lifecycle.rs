@@ -5,7 +5,7 @@ use crate::operator::{OperatorApi, OperatorAuthorizer};
 use logd_base::access::Principal;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::{Config, ListenerConfig, TlsMode};
-use logd_base::login::PasswordVerifier;
+use logd_base::login::LoginService;
 use logd_base::tasks::TaskSupervisor;
 use logd_base::tls::Certificates;
 use logd_client_core::ClientBuilder;
@@ -137,7 +137,7 @@ pub struct StartContext<'a> {
     pub listeners: &'a [ListenerSettings],
     pub server: &'a mut SocketServer,
     pub admin_port: &'a MountPoint,
-    pub passwords: &'a Arc<PasswordVerifier>,
+    pub logins: &'a Arc<LoginService>,
     pub operator: Arc<dyn OperatorApi>,
     pub clients: ClientFactory,
     /// Makes a Kafka client with which the named service acts as a super user.

@@ -5,6 +5,7 @@
 
 use logd_base::access::{AUDIT, Asker, Operation, Principal, Resource};
 use logd_base::config::live::DynamicConfig;
+use logd_base::login::certificate_principal;
 use logd_cluster::Cluster;
 use logd_network::authorizer::Authorizer;
 use logd_proto::rpc::internal::admin::admin_server::Admin;
@@ -118,8 +119,7 @@ impl OperatorAuthorizer {
 impl ClusterAccess {
     fn permits(&self, caller: &Certified, host: IpAddr, needed: OperatorPermission) -> bool {
         let now = self.settings.snapshot();
-        let (rules, subject) = (&now.config.auth.certificate_rules, &caller.subject);
-        let Some(principal) = &rules.principal(&subject.name, &subject.legacy_name) else {
+        let Some(principal) = &certificate_principal(&now.config, &caller.subject) else {
             return false;
         };
         let operation = match needed {

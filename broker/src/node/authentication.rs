@@ -1,9 +1,9 @@
-//! Startup steps of authentication: the verifiers that all listeners share, and the first users of a new cluster.
+//! Startup steps of authentication: the login service that all ports share, and the first users of a new cluster.
 
 use super::StartError;
 use crate::cluster::{AlterAccessError, Cluster};
 use crate::config::start::{Config, FirstUsers};
-use crate::login::{FirstUserList, FirstUsersError, TokenVerifier, Verifiers};
+use crate::login::{FirstUserList, FirstUsersError, LoginService, TokenVerifier, Verifiers};
 use crate::tasks::TaskSupervisor;
 use std::sync::Arc;
 use tracing::{info, warn};
@@ -14,16 +14,16 @@ const PROPOSAL_ATTEMPTS: usize = 3;
 #[cfg(not(feature = "kerberos"))]
 const WITHOUT_KERBEROS: &str = "kerberos.keytab_file is set, but this logd was built without the cargo feature `kerberos`; unset it, or use a default build";
 
-pub(super) fn verifiers(
+pub(super) fn login_service(
     config: &Config,
     tasks: &mut TaskSupervisor,
-) -> Result<Verifiers, StartError> {
+) -> Result<Arc<LoginService>, StartError> {
     let tokens = config.oauth.as_ref().map(TokenVerifier::new).transpose()?;
     let tokens = tokens.map(|(verifier, refresher)| {
         tasks.spawn_critical("oauth-keys", refresher.run());
         Arc::new(verifier)
     });
-    Ok(Verifiers {
+    let verifiers = Verifiers {
         tokens,
         kerberos: match &config.kerberos {
             #[cfg(feature = "kerberos")]
@@ -33,7 +33,9 @@ pub(super) fn verifiers(
             None => None,
         },
         ..Verifiers::default()
-    })
+    };
+    let rules = config.auth.certificate_rules.clone();
+    Ok(Arc::new(LoginService::new(rules, verifiers)))
 }
 
 /// Every broker proposes its first users before it serves clients, and the metadata takes only the first proposal. So it

@@ -10,15 +10,18 @@ use crate::access::Users;
 use crate::cluster::Cluster;
 use crate::config::live::ConfigPublisher;
 use crate::config::start::{Config, ListenerConfig, TlsMode};
-use crate::login::{Admission, Verifiers};
+use crate::login::{Admission, LoginService};
+use crate::metrics;
 use crate::raft::Throttle;
 use logd_kafka::api::{FetchSessionLimits, Services};
 use logd_network::{ConnectionLimits, ConnectionTimeouts, ListenerSettings, SharedLimits};
+use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tracing::{error, warn};
 
 /// A fetch session that was not used for this long may make room for any other, as in Kafka. One
 /// that is this old may make room for a larger one.
@@ -34,7 +37,9 @@ pub(super) struct ConfigUpdater {
     /// One per listener, in the order of `Config::listeners`.
     connections: Vec<watch::Sender<ConnectionLimits>>,
     admissions: Vec<watch::Sender<Arc<Admission>>>,
-    verifiers: Verifiers,
+    logins: Arc<LoginService>,
+    /// What was last logged about closed ports and ineffective security settings.
+    reported: Mutex<Vec<String>>,
 }
 
 impl ConfigUpdater {
@@ -44,15 +49,14 @@ impl ConfigUpdater {
         limits: SharedLimits,
         services: Arc<Services>,
         rpc_mode: watch::Sender<TlsMode>,
-        verifiers: Verifiers,
+        logins: Arc<LoginService>,
     ) -> Self {
         let listeners = config.listeners();
         let connections = listeners
             .clone()
             .map(|l| watch::channel(connection_limits(config, l)).0);
         let users = services.cluster.view().users.clone();
-        let admissions =
-            listeners.map(|l| watch::channel(admission(config, l, &users, &verifiers)).0);
+        let admissions = listeners.map(|l| watch::channel(admission(config, l, &users, &logins)).0);
         let config_updater = Self {
             throttle,
             limits,
@@ -61,7 +65,8 @@ impl ConfigUpdater {
             in_flight_bytes: watch::channel(config.limits.in_flight_bytes).0,
             connections: connections.collect(),
             admissions: admissions.collect(),
-            verifiers,
+            logins,
+            reported: Mutex::default(),
         };
         // `follow` reports later changes only.
         config_updater.apply(config);
@@ -81,7 +86,7 @@ impl ConfigUpdater {
     /// Authentication depends on the users as well as on settings.
     fn update_admissions(&self, config: &Config, users: &Arc<Users>) {
         for (sender, listener) in self.admissions.iter().zip(config.listeners()) {
-            set(sender, admission(config, listener, users, &self.verifiers));
+            set(sender, admission(config, listener, users, &self.logins));
         }
     }
 
@@ -103,6 +108,7 @@ impl ConfigUpdater {
     fn apply(&self, config: &Config) {
         let l = &config.limits;
         apply_early(config, &self.throttle, &self.rpc_mode);
+        self.report_security(config);
         self.limits
             .set_max_connections(l.max_connections, l.max_connections_per_address);
         self.limits.set_unread_bytes(l.unread_bytes);
@@ -114,6 +120,25 @@ impl ConfigUpdater {
         set(&self.in_flight_bytes, l.in_flight_bytes);
         for (sender, listener) in self.connections.iter().zip(config.listeners()) {
             set(sender, connection_limits(config, listener));
+        }
+    }
+
+    /// Logs each closed port and ineffective security setting once.
+    fn report_security(&self, config: &Config) {
+        let (closed, mut reported) = (config.closed_ports(), self.reported.lock());
+        metrics::set_ports_closed(closed.len());
+        let before = std::mem::take(&mut *reported);
+        for port in closed.iter().map(ToString::to_string) {
+            if !before.contains(&port) {
+                error!("{port}");
+            }
+            reported.push(port);
+        }
+        for setting in &config.ineffective_settings {
+            if !before.contains(&setting.message) {
+                warn!("{}", setting.message);
+            }
+            reported.push(setting.message.clone());
         }
     }
 
@@ -191,16 +216,15 @@ fn admission(
     config: &Config,
     listener: &ListenerConfig,
     users: &Arc<Users>,
-    verifiers: &Verifiers,
+    logins: &Arc<LoginService>,
 ) -> Arc<Admission> {
     let auth = &config.auth;
     Arc::new(Admission {
         terms: listener.terms.clone(),
         frame_bytes_max: auth.frame_bytes_max,
         failure_delay: auth.failure_delay,
-        certificate_rules: auth.certificate_rules.clone(),
         users: users.clone(),
-        verifiers: verifiers.clone(),
+        logins: logins.clone(),
     })
 }
 

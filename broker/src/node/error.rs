@@ -2,6 +2,7 @@
 
 use super::resources::ResourcesError;
 use crate::cluster;
+use crate::config::start::NO_RPC_CERTIFICATES;
 use logd_service::ServiceError;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -23,6 +24,8 @@ pub enum StartError {
     Resources(#[from] ResourcesError),
     #[error("TLS cannot be used: {0}")]
     Tls(#[from] crate::tls::TlsError),
+    #[error("{NO_RPC_CERTIFICATES}")]
+    NoRpcCertificates,
     #[error(transparent)]
     OAuth(#[from] crate::login::OAuthSetupError),
     #[error("{0}")]

@@ -83,7 +83,13 @@ pub(super) async fn join_cluster(
     operator
         .authorizer()
         .open(cluster.clone(), member.authorizer.clone(), settings.clone());
-    operator.open(cluster.clone(), member.registry.clone(), disk, vitals(disk));
+    operator.open(
+        cluster.clone(),
+        member.registry.clone(),
+        disk,
+        vitals(disk),
+        settings.clone(),
+    );
     tokio::select! {
         biased;
         never = dynamic_config::follow_early(&member, &publisher, &ports.rpc_mode) => match never {},

@@ -61,8 +61,8 @@ impl Ports {
             source,
         })?;
         // Even with rpc.tls off, because dynamic configuration can turn it on.
-        let with_ca = config.tls.as_ref().filter(|files| files.ca.is_some());
-        let security = with_ca.and(of_broker).map(|certificates| Security {
+        let with_ca = of_broker.filter(|_| config.has_rpc_certificates());
+        let security = with_ca.map(|certificates| Security {
             certificates: certificates.clone(),
             mode: rpc_mode.subscribe(),
             peers: config.rpc.peers.clone().into(),
@@ -101,7 +101,7 @@ impl Ports {
             }),
         );
         let rpc = RpcPort {
-            listener: rpc.secured(security.clone()),
+            listener: rpc.secured(security.clone(), rpc_mode.subscribe()),
             routes: routes.routes(),
             connector: Connector::new(security),
         };
@@ -121,6 +121,10 @@ impl Ports {
     /// Applies the `rpc.tls` that is stored on the disk. The rpc port must not serve before this.
     pub async fn restore_rpc_tls(&self, config: &Config, disk: &Disk) -> Result<(), StartError> {
         let mode = initial_rpc_tls(config, disk).await?;
+        // With that port closed, the broker could neither join its cluster nor tell an operator why.
+        if mode == TlsMode::On && !config.has_rpc_certificates() {
+            return Err(StartError::NoRpcCertificates);
+        }
         self.rpc_mode.send_replace(mode);
         if let Some(certificates) = &self.certificates.broker {
             let check = certificate_check(config, &self.bound);

@@ -9,6 +9,7 @@ use logd_kafka::api::Services;
 use logd_network::SharedLimits;
 use logd_proto::rpc::internal::admin as api;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How many clients, and how many denials, an answer has at most.
@@ -26,7 +27,7 @@ pub(super) fn security_reporter(
         services.settings.snapshot().config.rpc.peers.clone(),
     );
     let (services, limits, bound) = (Arc::downgrade(services), limits.clone(), bound.clone());
-    SecurityReporter(Arc::new(move || match services.upgrade() {
+    SecurityReporter(Arc::new(move |added| match services.upgrade() {
         Some(services) => api::BrokerSecurity {
             node_id: services.cluster.node_id(),
             ports: ports(&services, &bound),
@@ -39,6 +40,7 @@ pub(super) fn security_reporter(
             visitors: clients(&limits),
             denials: denials(&services),
             identity: String::new(),
+            enforcement: Some(enforcement(&services, added)),
             certificates: Some(api::BrokerCertificates {
                 sets: certificates.all().map(|set| set.report(&peers)).collect(),
             }),
@@ -46,6 +48,26 @@ pub(super) fn security_reporter(
         // The broker stops.
         None => api::BrokerSecurity::default(),
     }))
+}
+
+/// With `added` settings, only what they would change.
+fn enforcement(services: &Services, added: &BTreeMap<String, String>) -> api::SecurityEnforcement {
+    let (node, now) = (services.cluster.node_id(), services.settings.snapshot());
+    let (closed, weakening_settings) = match added.is_empty() {
+        true => (now.config.closed_ports(), Vec::new()),
+        false => {
+            let review = services
+                .settings
+                .review(node, &services.cluster.view().settings, added);
+            (review.closing, review.weakening)
+        }
+    };
+    let ineffective = now.config.ineffective_settings.iter();
+    api::SecurityEnforcement {
+        closed_ports: closed.into_iter().map(|port| port.report(node)).collect(),
+        ineffective_settings: ineffective.map(|setting| setting.message.clone()).collect(),
+        weakening_settings,
+    }
 }
 
 fn tls(mode: TlsMode) -> String {

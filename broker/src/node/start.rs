@@ -33,7 +33,7 @@ const DEAD_LETTERS: &str = "dead-letters";
 pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartError> {
     // Files, ports and the disk.
     let (mut tasks, syncs) = (TaskSupervisor::default(), Arc::default());
-    let verifiers = authentication::verifiers(&config, &mut tasks)?;
+    let logins = authentication::login_service(&config, &mut tasks)?;
     let declared = resources::load_resources(&config)?;
     let mut services = OptionalServices::new(&config)?;
     let (mut ports, rpc) = Ports::bind(&config, &mut services, &health, &mut tasks).await?;
@@ -72,7 +72,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         limits.clone(),
         api.clone(),
         ports.rpc_mode,
-        verifiers.clone(),
+        logins.clone(),
     );
     spawn_storage_tasks(&member, &mut tasks);
     tasks.spawn_critical("request-budget", updater.resize_request_budget());
@@ -98,7 +98,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         listeners: &listeners,
         server: &mut server,
         admin_port: &ports.admin,
-        passwords: &verifiers.passwords,
+        logins: &logins,
         operator: Arc::new(ports.operator),
         clients: internal.factory(),
         own_client: &|service| internal.client(InternalCaller::super_user(service)),

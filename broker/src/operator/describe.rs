@@ -29,8 +29,16 @@ fn duty(view: &ClusterState, node: i32) -> String {
 
 impl Ready {
     pub(super) fn describe_broker(&self) -> api::DescribeBrokerResponse {
+        let (node_id, closed) = (
+            self.cluster.node_id(),
+            self.settings.snapshot().config.closed_ports(),
+        );
         api::DescribeBrokerResponse {
-            node_id: self.cluster.node_id(),
+            node_id,
+            closed_ports: closed
+                .into_iter()
+                .map(|port| port.report(node_id))
+                .collect(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             metadata_applied: self.cluster.view().applied,
             failed: self.failed_here(),
@@ -181,6 +189,7 @@ impl Ready {
         let responses = join_all(view.brokers.keys().map(|node| self.query_broker(*node))).await;
         let (mut failed, mut dead_brokers, mut unreported_brokers) =
             (Vec::new(), Vec::new(), Vec::new());
+        let mut closed_ports = Vec::new();
         for (&node_id, response) in view.brokers.keys().zip(responses) {
             match response {
                 _ if !self.cluster.liveness.is_alive(node_id) => dead_brokers.push(node_id),
@@ -188,6 +197,7 @@ impl Ready {
                 Err(error) => unreported_brokers.push(error.of_broker(node_id)),
                 Ok(broker) => {
                     failed.extend(broker.failed);
+                    closed_ports.extend(broker.closed_ports);
                     if broker.starting {
                         let reason = "it is still starting".to_owned();
                         unreported_brokers.push(api::UnreportedBroker { node_id, reason });
@@ -226,8 +236,9 @@ impl Ready {
         let whole = under_replicated.is_empty() && leaderless.is_empty() && failed.is_empty();
         let well = whole && dead_brokers.is_empty() && slow_disks.is_empty();
         api::HealthResponse {
-            healthy: well && metadata && unreported_brokers.is_empty(),
+            healthy: well && metadata && unreported_brokers.is_empty() && closed_ports.is_empty(),
             unreported_brokers,
+            closed_ports,
             under_replicated,
             leaderless,
             dead_brokers,

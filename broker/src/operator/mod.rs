@@ -21,6 +21,7 @@ mod user_import;
 pub use security::SecurityReporter;
 
 use crate::cluster::{BrokerQuery, Cluster, ClusterState, Duty, Move, Topic, TopicId};
+use crate::config::live::DynamicConfig;
 use crate::partition::Registry;
 use logd_proto::rpc::internal::admin::admin_server::Admin;
 use logd_proto::rpc::internal::admin::{self as api};
@@ -64,6 +65,7 @@ struct Ready {
     registry: Arc<Registry>,
     disk: Disk,
     vitals: Vitals,
+    settings: DynamicConfig,
     serves_clients: AtomicBool,
 }
 
@@ -85,6 +87,7 @@ impl OperatorService {
         registry: Arc<Registry>,
         disk: &Disk,
         vitals: Vitals,
+        settings: DynamicConfig,
     ) {
         // A second call could only bring the same ones.
         let _ = self.ready.set(Ready {
@@ -92,6 +95,7 @@ impl OperatorService {
             registry,
             disk: disk.clone(),
             vitals,
+            settings,
             serves_clients: AtomicBool::new(false),
         });
     }

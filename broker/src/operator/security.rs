@@ -2,12 +2,16 @@
 
 use super::{OperatorService, Ready};
 use logd_proto::rpc::internal::admin::{self as api};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::Status;
 
 /// How the broker looks up what it knows of its ports and their clients.
 #[derive(Clone)]
-pub struct SecurityReporter(pub Arc<dyn Fn() -> api::BrokerSecurity + Send + Sync>);
+pub struct SecurityReporter(pub Arc<ReportFunction>);
+
+/// Takes the request's `added_settings`.
+type ReportFunction = dyn Fn(&BTreeMap<String, String>) -> api::BrokerSecurity + Send + Sync;
 
 impl std::fmt::Debug for SecurityReporter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -25,8 +29,8 @@ impl OperatorService {
         let reporter =
             reporter.ok_or_else(|| Status::unavailable("this broker is still starting"))?;
         // The report verifies the signatures of client certificates.
-        let reporter = reporter.clone();
-        let own = tokio::task::spawn_blocking(move || (reporter.0)()).await;
+        let (reporter, added) = (reporter.clone(), BTreeMap::from_iter(wanted.added_settings));
+        let own = tokio::task::spawn_blocking(move || (reporter.0)(&added)).await;
         let own = own.map_err(|error| Status::internal(error.to_string()))?;
         if wanted.here {
             return Ok(api::DescribeSecurityResponse {
@@ -34,7 +38,10 @@ impl OperatorService {
                 silent: Vec::new(),
             });
         }
-        let request = api::DescribeSecurityRequest { here: true };
+        let request = api::DescribeSecurityRequest {
+            here: true,
+            ..Default::default()
+        };
         let query = ready.query().calling_dead_brokers();
         let responses =
             query.others(move |mut client| async move { client.describe_security(request).await });

@@ -71,6 +71,7 @@ mod s3;
 mod sasl;
 #[cfg(feature = "registry")]
 mod schema_registry;
+mod secure_closed_ports;
 mod secure_cluster;
 mod secure_files;
 mod secure_listeners;

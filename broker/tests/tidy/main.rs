@@ -63,6 +63,32 @@ fn handlers_of_records_find_topics_only_through_the_resolver() {
     }
 }
 
+/// Copies of these steps have differed from port to port.
+#[test]
+fn ports_leave_logins_to_the_login_service() {
+    let is_port = |path: &str| {
+        let owners = [
+            "/broker/base/",
+            "/broker/tests/",
+            "/node/authentication.rs",
+            "/server/tests.rs",
+        ];
+        path.contains("/broker/") && !owners.iter().any(|owner| path.contains(owner))
+    };
+    for (path, text) in all_sources() {
+        for step in [
+            "Failures>",
+            "logged_in(",
+            ".auth.certificate_rules",
+            "\"logged in\"",
+            "PasswordVerifier",
+        ] {
+            let is_named = is_port(&path.to_string_lossy()) && text.contains(step);
+            assert!(!is_named, "{} has {step}", path.display());
+        }
+    }
+}
+
 #[test]
 fn unsafe_is_confined_to_one_file_and_justified() {
     for (path, text) in all_sources() {

@@ -8,6 +8,7 @@ use crate::server::{
 };
 use crate::tree::{Leader, TreeService, TreeSettings};
 use logd_base::config::live::DynamicConfig;
+use logd_base::login::PortKind;
 use logd_base::metrics::{self, ZooKeeperTree};
 use logd_base::tasks::TaskSupervisor;
 use logd_coordinator::RegistrationError;
@@ -82,6 +83,7 @@ impl OptionalService for ZooKeeperService {
                 .tasks
                 .spawn("zookeeper-router", &router, move |router| router.run(seeds));
             let handshaker = Handshaker {
+                port: PortKind::ZooKeeper,
                 admission: settings.admission,
                 certificates: context.certificates.cloned(),
             };

@@ -11,15 +11,17 @@ type Error = Box<dyn std::error::Error>;
 const FIRST_INTERNAL_FIELD: i32 = 100;
 
 /// The types of such fields. They come last in their files, as the fields do in their messages: comments are found by position.
-const INTERNAL_TYPES: [&str; 10] = [
+const INTERNAL_TYPES: [&str; 12] = [
     "BrokerCertificates",
     "Certificate",
     "CertificateSet",
     "ClientCertificate",
+    "ClosedPort",
     "ErrorKind",
     "FindingCause",
     "FindingKind",
     "RevocationList",
+    "SecurityEnforcement",
     "StatusError",
     "UnreportedBroker",
 ];

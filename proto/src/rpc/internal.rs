@@ -39,3 +39,10 @@ impl std::fmt::Display for admin::UnreportedBroker {
         write!(f, "broker {}: {}", self.node_id, self.reason)
     }
 }
+
+impl std::fmt::Display for admin::ClosedPort {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (node, port, reason) = (self.node_id, &self.port, &self.reason);
+        write!(f, "broker {node} has closed its port {port}: {reason}")
+    }
+}

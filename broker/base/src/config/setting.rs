@@ -140,6 +140,7 @@ pub struct Setting {
     pub bounds: Option<(i64, i64)>,
     pub(super) range_note: &'static str,
     pub(super) dynamic_min: u64,
+    is_security: bool,
 }
 
 impl Setting {
@@ -153,6 +154,7 @@ impl Setting {
             bounds: None,
             range_note: "",
             dynamic_min: 0,
+            is_security: false,
         }
     }
 
@@ -184,6 +186,18 @@ impl Setting {
     pub(super) const fn dynamic(mut self) -> Self {
         self.applies = Applies::AtOnce;
         self
+    }
+
+    /// The setting decides who has access. Those of the sections about security need no such mark.
+    pub(super) const fn security(mut self) -> Self {
+        self.is_security = true;
+        self
+    }
+
+    /// Whether the setting decides who has access, and so must never be dropped.
+    pub fn restricts_access(&self) -> bool {
+        let sections = ["auth.", "kerberos.", "oauth.", "tls."];
+        self.is_security || sections.iter().any(|section| self.key.starts_with(section))
     }
 
     /// A higher minimum for dynamic changes, where a low value could lock out the operator who wants to revert it.

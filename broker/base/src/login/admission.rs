@@ -1,7 +1,7 @@
 //! What a listener asks of its clients now, and who can log in.
 
-use super::verifiers::Verifiers;
-use crate::access::{CertificateRules, Users};
+use super::service::LoginService;
+use crate::access::Users;
 use crate::config::start::ListenerSecurity;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,6 @@ pub struct Admission {
     pub frame_bytes_max: usize,
     /// How much later a failed login is answered, at least.
     pub failure_delay: Duration,
-    pub certificate_rules: CertificateRules,
     pub users: Arc<Users>,
-    pub verifiers: Verifiers,
+    pub logins: Arc<LoginService>,
 }

@@ -5,19 +5,21 @@
 //! starts a session without it.
 
 use super::admission::Admission;
+use super::decision::{CertificateOwner, ConnectionFacts, PortKind};
 use super::error::{AuthError, GSSAPI_LOGIN_DEADLINE, LOGIN_DEADLINE, Rejection};
 use super::gssapi::{GssapiExchange, GssapiStep};
 use super::messages::{self, ClientMessage};
 use super::reply::{Attempt, Reply, SaslFraming};
+use super::service::LoginAttempt;
 use super::verifiers::Verdict;
 use crate::access::{Principal, shortened};
-use crate::config::start::{ClientCertificates, SaslMechanism, TlsMode};
+use crate::config::start::{ClientCertificates, SaslMechanism};
 use bytes::Bytes;
 use logd_proto::api::served::{ApiKey, Request, RequestHeader, split_request};
 use logd_proto::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use logd_proto::scram::{Challenge, ClientFirst, Mechanism, ScramError};
 use logd_proto::{ErrorCode, message};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -181,10 +183,12 @@ impl Authenticator {
     pub fn reconfigure(&mut self, admission: Arc<Admission>) -> bool {
         self.admission = admission;
         let (terms, users) = (&self.admission.terms, &self.admission.users);
-        if !self.encrypted && terms.tls == TlsMode::On {
-            return false;
-        }
-        if terms.client_certificates == ClientCertificates::Required && self.certified.is_none() {
+        let facts = ConnectionFacts {
+            encrypted: self.encrypted,
+            certificate: self.certified.clone().map(CertificateOwner::Mapped),
+            ..ConnectionFacts::default()
+        };
+        if PortKind::Kafka.decide(terms, &facts).is_err() {
             return false;
         }
         let session = self.session();
@@ -274,7 +278,7 @@ impl Authenticator {
         match self.advance(frame, now, nonce) {
             Progress::Reply(reply) => reply,
             Progress::VerifyTicket(exchange, framing, token) => {
-                let step = match self.admission.verifiers.kerberos.clone() {
+                let step = match self.admission.logins.verifiers.kerberos.clone() {
                     Some(acceptor) => acceptor.accept(&token).await,
                     None => GssapiStep::Unavailable("kerberos.keytab_file is not set".into()),
                 };
@@ -284,6 +288,7 @@ impl Authenticator {
                 let admission = &self.admission;
                 let (users, mechanisms) = (&admission.users, admission.terms.password_mechanisms());
                 let verdict = admission
+                    .logins
                     .verifiers
                     .verify(&message.credentials, users, &mechanisms, peer)
                     .await;
@@ -291,6 +296,29 @@ impl Authenticator {
                 let now = now.max(Instant::now());
                 self.conclude(exchange, &framing, &message.authorization_id, verdict, now)
             }
+        }
+    }
+
+    /// Reports the result of an attempt to the login service. Returns when `reply` may be sent.
+    pub async fn record(&mut self, reply: &Reply, listener: &str, peer: SocketAddr) {
+        let (logins, delay) = (&self.admission.logins, self.admission.failure_delay);
+        if let Some((mechanism, result)) = &reply.attempt {
+            let attempt = LoginAttempt {
+                port: PortKind::Kafka,
+                listener,
+                peer,
+                mechanism: mechanism.name(),
+            };
+            match result {
+                Attempt::Rejected(why) => {
+                    return logins.rejected(attempt, &why.to_string(), delay).await;
+                }
+                Attempt::Succeeded => logins.succeeded(attempt, self.principal()),
+                Attempt::Unavailable => logins.unavailable(attempt),
+            }
+        }
+        if reply.closes.is_some() {
+            tokio::time::sleep(delay).await;
         }
     }
 

@@ -47,13 +47,18 @@ fn admission(required: bool, session: Option<u64>) -> Admission {
             cleartext_without_tls: false,
             required,
             session: session.map(Duration::from_secs),
+            closed: None,
         },
         frame_bytes_max: 65_536,
         failure_delay: Duration::ZERO,
-        certificate_rules: CertificateRules::parse("DEFAULT").unwrap(),
         users: users(&[("ann", "a"), ("bob", "b")]),
-        verifiers: Verifiers::default(),
+        logins: logins(Verifiers::default()),
     }
+}
+
+fn logins(verifiers: Verifiers) -> Arc<super::LoginService> {
+    let rules = CertificateRules::parse("DEFAULT").unwrap();
+    Arc::new(super::LoginService::new(rules, verifiers))
 }
 
 struct Talk {
@@ -374,7 +379,10 @@ fn with_cleartext(signer: &Signer, session: Option<u64>) -> Admission {
     std::fs::write(file.path(), json!({"keys": [signer.jwk]}).to_string()).unwrap();
     let config = oauth::tests::config(JwksLocation::File(file.path().into()));
     let mut admission = admission(true, session);
-    admission.verifiers.tokens = Some(Arc::new(TokenVerifier::new(&config).unwrap().0));
+    admission.logins = logins(Verifiers {
+        tokens: Some(Arc::new(TokenVerifier::new(&config).unwrap().0)),
+        ..Verifiers::default()
+    });
     admission.terms.mechanisms = SaslMechanism::ALL.to_vec();
     admission.terms.cleartext_without_tls = true;
     admission
@@ -515,7 +523,10 @@ impl GssapiExchange for FakeKerberos {
 fn with_kerberos() -> Admission {
     let mut admission = admission(true, Some(60));
     admission.terms.mechanisms = vec![SaslMechanism::Gssapi];
-    admission.verifiers.kerberos = Some(Arc::new(FakeKerberos));
+    admission.logins = logins(Verifiers {
+        kerberos: Some(Arc::new(FakeKerberos)),
+        ..Verifiers::default()
+    });
     admission
 }
 

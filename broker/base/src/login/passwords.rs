@@ -71,7 +71,7 @@ impl Default for PasswordVerifier {
 
 impl PasswordVerifier {
     /// Checks `password` against the user's keys for the first of `mechanisms` that has any. An unknown user takes as
-    /// long as a wrong password. The caller delays the response to a failure ([`super::Failures`]).
+    /// long as a wrong password. The caller delays the response to a failure.
     ///
     /// # Errors
     /// If the user or password is wrong, or the queue is too long.

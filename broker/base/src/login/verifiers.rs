@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Shared by all listeners of a broker, so that its limits apply to them together.
+/// One for each kind of secret.
 #[derive(Debug, Clone, Default)]
 pub struct Verifiers {
     pub passwords: Arc<PasswordVerifier>,
@@ -19,13 +19,6 @@ pub struct Verifiers {
     pub tokens: Option<Arc<TokenVerifier>>,
     /// `None` without `kerberos.keytab_file`.
     pub kerberos: Option<Arc<dyn GssapiAcceptor>>,
-}
-
-/// Clones are equal.
-impl PartialEq for Verifiers {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.passwords, &other.passwords)
-    }
 }
 
 pub(super) enum Verdict {

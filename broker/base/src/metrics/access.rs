@@ -1,8 +1,8 @@
 //! Logins, certificates and permissions. All of it is rare, so handles are looked up each time.
 
 use super::table::{
-    ACCESS_DENIED, AUDIT_LINES_LOST, LOGINS, TLS_CERTIFICATE_SECONDS, TLS_HANDSHAKES_FAILED,
-    TLS_RELOADS, TLS_REVOCATION_PROBLEM,
+    ACCESS_DENIED, AUDIT_LINES_LOST, LOGINS, PORTS_CLOSED, TLS_CERTIFICATE_SECONDS,
+    TLS_HANDSHAKES_FAILED, TLS_RELOADS, TLS_REVOCATION_PROBLEM,
 };
 use super::{CORE, counter, gauge};
 use metrics_exporter_prometheus::PrometheusRecorder;
@@ -13,6 +13,7 @@ const REVOCATION_PROBLEMS: [&str; 3] = ["expired", "incomplete", "unusable"];
 pub(super) fn register(recorder: &PrometheusRecorder) {
     counter(recorder, &AUDIT_LINES_LOST, &[]).increment(0);
     counter(recorder, &TLS_HANDSHAKES_FAILED, &[]).increment(0);
+    gauge(recorder, &PORTS_CLOSED, &[]).set(0.0);
     for outcome in ["taken", "refused"] {
         counter(recorder, &TLS_RELOADS, &[outcome]).increment(0);
     }
@@ -33,14 +34,18 @@ pub fn audit_lines_lost(lines: u64) {
 }
 
 /// Somebody logged in, or tried to.
-pub fn logged_in(mechanism: &str, good: bool) {
+pub(crate) fn logged_in(mechanism: &str, good: bool) {
     let outcome = if good { "good" } else { "failed" };
     counter(&CORE.recorder, &LOGINS, &[mechanism, outcome]).increment(1);
 }
 
 /// Credentials could not be checked, so the client has to try again.
-pub fn login_unavailable(mechanism: &str) {
+pub(crate) fn login_unavailable(mechanism: &str) {
     counter(&CORE.recorder, &LOGINS, &[mechanism, "unavailable"]).increment(1);
+}
+
+pub fn set_ports_closed(ports: usize) {
+    gauge(&CORE.recorder, &PORTS_CLOSED, &[]).set(ports as f64);
 }
 
 /// A connection did not get past its TLS handshake.

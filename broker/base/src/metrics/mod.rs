@@ -25,9 +25,10 @@ mod workers;
 mod zookeeper;
 
 pub use access::{
-    audit_lines_lost, denied, logged_in, login_unavailable, set_tls_revocation_problems,
-    tls_certificate_left, tls_handshake_failed, tls_reloaded,
+    audit_lines_lost, denied, set_ports_closed, set_tls_revocation_problems, tls_certificate_left,
+    tls_handshake_failed, tls_reloaded,
 };
+pub(crate) use access::{logged_in, login_unavailable};
 pub use balancer::{BalancerState, set_balancer_state};
 pub use mirror::{MirrorSample, record_mirror_obstacles, record_mirror_sample};
 pub use objects::{ObjectStoreUsage, object_bytes_reclaimed, set_object_store_usage};

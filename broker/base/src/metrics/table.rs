@@ -78,6 +78,8 @@ declare_metrics! {
     AUDIT_LINES_LOST: Counter = "logd_audit_lines_lost_total";
     /// client authentications: successful (good), failed, or not checked because of overload or missing signing keys (unavailable)
     LOGINS: Counter = "logd_logins_total", labels ["mechanism", "outcome"];
+    /// ports that refuse every client, because this broker cannot enforce a security setting there
+    PORTS_CLOSED: Gauge = "logd_ports_closed";
     /// connections that did not complete the TLS handshake
     TLS_HANDSHAKES_FAILED: Counter = "logd_tls_handshakes_failed_total";
     /// reloads of changed certificate files: applied (taken), or rejected with the old certificates kept (refused)

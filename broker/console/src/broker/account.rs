@@ -6,7 +6,10 @@ use logd_base::access::{
 };
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::{ClientCertificates, Config};
-use logd_base::login::PasswordVerifier;
+use logd_base::login::{
+    Access, CertificateOwner, ConnectionFacts, LoginService, PortKind, certificate_principal,
+    console_policy,
+};
 use logd_base::tls::Subject;
 use logd_client_core::{ClientBuilder, coordination};
 use logd_cluster::Cluster;
@@ -30,7 +33,7 @@ pub struct ConsoleParts {
     pub cluster: Arc<Cluster>,
     pub settings: DynamicConfig,
     pub authorizer: Arc<Authorizer>,
-    pub passwords: Arc<PasswordVerifier>,
+    pub logins: Arc<LoginService>,
     pub operator: Arc<dyn OperatorApi>,
     pub clients: ClientFactory,
     /// `None` unless `zookeeper.listen` is set.
@@ -58,30 +61,30 @@ pub enum Credential {
     Password(Mechanism, Keys),
 }
 
-/// A listener that requires a certificate accepts no password on its own, so neither does the console.
 pub(super) fn password_mechanisms(config: &Config) -> Vec<Mechanism> {
-    let is_offered = |mechanism: &Mechanism| {
-        config.listeners().any(|listener| {
-            listener.terms.client_certificates != ClientCertificates::Required
-                && listener.terms.password_mechanisms().contains(mechanism)
-        })
-    };
-    Mechanism::ALL.into_iter().filter(is_offered).collect()
+    console_policy(config).password_mechanisms()
 }
 
-/// The admin port verifies certificates with `tls.ca_file`, so a listener that trusts another CA does not count.
 pub(super) fn accepts_certificates(config: &Config) -> bool {
-    let brokers_ca = config.tls.as_ref().and_then(|files| files.ca.as_ref());
-    config.listeners().any(|listener| {
-        listener.terms.client_certificates != ClientCertificates::None
-            && (listener.tls.as_ref()).is_none_or(|files| files.ca.as_ref() == brokers_ca)
-    })
+    console_policy(config).client_certificates != ClientCertificates::None
+}
+
+/// What a viewer gets without a password. The admin port has applied `admin.tls` before.
+fn access(config: &Config, owner: Option<Principal>) -> Option<Access> {
+    let facts = ConnectionFacts {
+        certificate: owner.map(CertificateOwner::Mapped),
+        ..ConnectionFacts::default()
+    };
+    PortKind::Console
+        .decide(&console_policy(config), &facts)
+        .ok()
 }
 
 pub(super) fn certificate_owner(config: &Config, subject: &Subject) -> Option<Principal> {
-    let rules = &config.auth.certificate_rules;
-    let owner = rules.principal(&subject.name, &subject.legacy_name);
-    owner.filter(|_| accepts_certificates(config))
+    match access(config, certificate_principal(config, subject))? {
+        Access::Certified(owner) => Some(owner),
+        Access::Anonymous | Access::CredentialsRequired => None,
+    }
 }
 
 pub(super) struct ConsoleAccount {
@@ -99,8 +102,7 @@ impl Account for ConsoleAccount {
         let settings = self.parts.settings.snapshot();
         let config = &settings.config;
         match &self.credential {
-            // Beyond loopback, anonymous access needs `node.insecure` here as on every other port.
-            Credential::Anonymous => !config.is_secured() && !config.admin.probes_only,
+            Credential::Anonymous => access(config, None) == Some(Access::Anonymous),
             Credential::Certificate(subject) => {
                 certificate_owner(config, subject).as_ref() == Some(&self.principal)
             }

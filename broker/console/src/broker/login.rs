@@ -4,16 +4,11 @@ use super::account::{
     ConsoleAccount, ConsoleParts, Credential, LISTENER, certificate_owner, password_mechanisms,
 };
 use crate::{Account, BackendError};
-use logd_base::access::{AUDIT, Principal, shortened};
-use logd_base::login::{Failures, PasswordError};
-use logd_base::metrics;
+use logd_base::access::{Principal, shortened};
+use logd_base::login::{LoginAttempt, PasswordError, PortKind};
 use logd_base::tls::subject;
-use logd_network::log_rejected;
-use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
-use tracing::info;
 
 /// Values of the `mechanism` label of the login metric.
 const BY_PASSWORD: &str = "console-password";
@@ -21,17 +16,13 @@ const BY_CERTIFICATE: &str = "console-x509";
 
 pub(super) struct ConsoleAuthenticator {
     parts: Arc<ConsoleParts>,
-    failures: Mutex<Failures>,
 }
 
 type LoginResult = Result<Arc<dyn Account>, BackendError>;
 
 impl ConsoleAuthenticator {
     pub fn new(parts: Arc<ConsoleParts>) -> Self {
-        Self {
-            parts,
-            failures: Mutex::default(),
-        }
+        Self { parts }
     }
 
     pub fn anonymous(&self) -> Option<Arc<dyn Account>> {
@@ -48,15 +39,15 @@ impl ConsoleAuthenticator {
         if let Some(credential) = self.verify(&user, &password, peer).await? {
             return Ok(self.admit(Principal::user(&user), credential, peer, BY_PASSWORD));
         }
-        metrics::logged_in(BY_PASSWORD, false);
         let reason = format!(
             "{:?} did not log in: user or password is wrong",
             shortened(&user)
         );
-        log_rejected(peer, LISTENER, &reason);
-        let usual = self.parts.settings.snapshot().config.auth.failure_delay;
-        let delay = self.failures.lock().note(peer.ip(), usual, Instant::now());
-        tokio::time::sleep(delay).await;
+        let delay = self.parts.settings.snapshot().config.auth.failure_delay;
+        self.parts
+            .logins
+            .rejected(attempt(peer, BY_PASSWORD), &reason, delay)
+            .await;
         Err(BackendError::Denied(
             "The user or password is wrong.".into(),
         ))
@@ -66,9 +57,10 @@ impl ConsoleAuthenticator {
         let settings = self.parts.settings.snapshot();
         let with_owner = |subject| Some((certificate_owner(&settings.config, &subject)?, subject));
         let Some((owner, subject)) = subject(certificate).and_then(with_owner) else {
-            metrics::logged_in(BY_CERTIFICATE, false);
             let reason = "no listener accepts certificates, or no rule of auth.certificate_rules fits this one";
-            log_rejected(peer, LISTENER, reason);
+            self.parts
+                .logins
+                .refused(attempt(peer, BY_CERTIFICATE), reason);
             return Err(BackendError::Denied(format!(
                 "The certificate cannot log in: {reason}."
             )));
@@ -89,8 +81,8 @@ impl ConsoleAuthenticator {
     ) -> Result<Option<Credential>, BackendError> {
         let users = self.parts.cluster.view().users.clone();
         let mechanisms = password_mechanisms(&self.parts.settings.snapshot().config);
-        let passwords = &self.parts.passwords;
-        let checked = passwords.verify(&users, user, password.as_bytes(), &mechanisms, peer.ip());
+        let (logins, credentials) = (&self.parts.logins, (user, password.as_bytes()));
+        let checked = logins.verify_password(&users, credentials, &mechanisms, peer.ip());
         match checked.await {
             Ok(mechanism) => {
                 let keys = users.keys(user, mechanism);
@@ -98,6 +90,7 @@ impl ConsoleAuthenticator {
             }
             Err(PasswordError::Wrong) => Ok(None),
             Err(PasswordError::Overloaded) => {
+                logins.unavailable(attempt(peer, BY_PASSWORD));
                 let why = "Too many passwords are waiting to be checked. Try again.";
                 Err(BackendError::Unavailable(why.into()))
             }
@@ -111,9 +104,9 @@ impl ConsoleAuthenticator {
         peer: SocketAddr,
         mechanism: &str,
     ) -> Arc<dyn Account> {
-        metrics::logged_in(mechanism, true);
-        let name = shortened(principal.as_str());
-        info!(target: AUDIT, principal = name, %peer, listener = LISTENER, mechanism, "logged in");
+        self.parts
+            .logins
+            .succeeded(attempt(peer, mechanism), &principal);
         self.account(principal, credential)
     }
 
@@ -123,5 +116,14 @@ impl ConsoleAuthenticator {
             principal,
             credential,
         })
+    }
+}
+
+fn attempt(peer: SocketAddr, mechanism: &str) -> LoginAttempt<'_> {
+    LoginAttempt {
+        port: PortKind::Console,
+        listener: LISTENER,
+        peer,
+        mechanism,
     }
 }

@@ -85,7 +85,10 @@ impl Services {
         if name == SCHEMAS_TOPIC && !self.names_private_topic(name) {
             return None;
         }
-        let request = DescribeSecurityRequest { here: true };
+        let request = DescribeSecurityRequest {
+            here: true,
+            ..Default::default()
+        };
         let query = BrokerQuery::admin(&self.cluster, REQUEST_TIMEOUT).calling_dead_brokers();
         let responses =
             query.others(move |mut client| async move { client.describe_security(request).await });

@@ -13,7 +13,7 @@ use crate::api::{Answer, ClientSoftware, Context, Handler};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, FuturesOrdered, SelectAll, StreamExt, select_all, unfold};
-use logd_base::login::{Attempt, AuthError, Authenticator, Disposition, Failures, Reply};
+use logd_base::login::{AuthError, Authenticator, Disposition};
 use logd_base::metrics;
 use logd_network::{
     ClientRegistration, ConnectionLimits, Deadlines, Inbox, IoState, ListenerSettings,
@@ -25,7 +25,6 @@ use logd_proto::api::served::{
 };
 use logd_proto::frame::{FrameError, SIZE_BYTES};
 use logd_proto::share_fetch;
-use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
@@ -91,7 +90,8 @@ impl CloseReason {
             Self::ByClient
             | Self::Stopping
             | Self::Timeout(TimeoutKind::Idle)
-            | Self::Login(AuthError::TokenRejected)
+            // The login service has logged these.
+            | Self::Login(AuthError::Rejected(_) | AuthError::TokenRejected)
             | Self::Io(_) => debug!(%peer, %listener, reason = %self, "connection ended"),
             Self::Encode(_) => warn!(%peer, %listener, reason = %self, "connection closed"),
             Self::Login(why) => log_rejected(peer, listener, &why.to_string()),
@@ -144,7 +144,6 @@ pub struct Connection<H> {
     pub limits: SharedLimits,
     pub settings: ListenerSettings,
     pub authenticator: Authenticator,
-    pub failures: Arc<Mutex<Failures>>,
     /// Turns true when the broker stops: no new requests, then a clean end.
     pub stopping: watch::Receiver<bool>,
 }
@@ -367,18 +366,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             peer,
             listener,
             authenticator,
-            failures,
-            settings,
             ..
         } = &mut self.connection;
         let nonce = format!("{:032x}", rand::random::<u128>());
         let reply = authenticator
             .authenticate(frame, peer.ip(), Instant::now(), &nonce)
             .await;
-        let usual_delay = settings.admission.borrow().failure_delay;
-        if let Some(delay) = record_login(&reply, *peer, listener, failures, usual_delay) {
-            tokio::time::sleep(delay).await;
-        }
+        authenticator.record(&reply, listener, *peer).await;
         self.outbox.push(reply.chunks);
         self.auth_failure = self.auth_failure.take().or(reply.closes);
     }
@@ -637,29 +631,4 @@ fn changes_of<T: Send + Sync + 'static>(channel: &watch::Receiver<T>) -> BoxStre
     Box::pin(unfold(channel.clone(), |mut channel| async {
         channel.changed().await.ok().map(|()| ((), channel))
     }))
-}
-
-/// Counts an authentication attempt. For a failure, returns how long its response is held back.
-fn record_login(
-    reply: &Reply,
-    peer: SocketAddr,
-    listener: &str,
-    failures: &Mutex<Failures>,
-    usual_delay: Duration,
-) -> Option<Duration> {
-    match &reply.attempt {
-        Some((mechanism, Attempt::Rejected(why))) => {
-            metrics::logged_in(mechanism.name(), false);
-            // A client may disconnect instead of acknowledging the rejection of its token.
-            if reply.closes.is_none() {
-                log_rejected(peer, listener, &why.to_string());
-            }
-            let now = std::time::Instant::now();
-            return Some(failures.lock().note(peer.ip(), usual_delay, now));
-        }
-        Some((mechanism, Attempt::Succeeded)) => metrics::logged_in(mechanism.name(), true),
-        Some((mechanism, Attempt::Unavailable)) => metrics::login_unavailable(mechanism.name()),
-        None => {}
-    }
-    reply.closes.as_ref().map(|_| usual_delay)
 }

@@ -65,7 +65,6 @@ impl InternalListener {
                 true,
                 Some(principal),
             ),
-            failures: Arc::default(),
             stopping: self.stopping.clone(),
         };
         tokio::spawn(connection.serve(stream));

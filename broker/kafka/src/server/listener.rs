@@ -4,14 +4,13 @@ use super::arrival::ArrivalChecks;
 use super::connection::Connection;
 use crate::api::Api;
 use logd_base::config::start::AcceptConfig;
-use logd_base::login::{Authenticator, Failures};
+use logd_base::login::{Authenticator, PortKind};
 use logd_base::metrics;
 use logd_base::tls::Certificates;
 use logd_network::{
     BindError, ConnectionLimitError, ConnectionLimits, HandshakeError, Handshaker, Listener,
     ListenerSettings, Protocol, SharedLimits, SocketServer, log_rejected,
 };
-use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +34,7 @@ pub fn serve(
     settings: &[ListenerSettings],
     api: Api,
 ) -> Result<(), BindError> {
-    let (handler, failures) = (Arc::new(api), Arc::default());
+    let handler = Arc::new(api);
     for (listener, settings) in listeners.into_iter().zip(settings) {
         let (name, limits) = (Arc::from(listener.socket.name()), server.limits().clone());
         let protocol = KafkaProtocol {
@@ -45,10 +44,10 @@ pub fn serve(
             limits,
             connection_limits: settings.limits.clone(),
             handshaker: Handshaker {
+                port: PortKind::Kafka,
                 admission: settings.admission.clone(),
                 certificates: listener.certificates,
             },
-            failures: Arc::clone(&failures),
         };
         server.add(listener.socket, Arc::new(protocol))?;
     }
@@ -63,7 +62,6 @@ struct KafkaProtocol {
     limits: SharedLimits,
     connection_limits: watch::Receiver<ConnectionLimits>,
     handshaker: Handshaker,
-    failures: Arc<Mutex<Failures>>,
 }
 
 impl Protocol for KafkaProtocol {
@@ -87,7 +85,7 @@ impl Protocol for KafkaProtocol {
             false => timeouts.idle,
         };
         let client = tokio::select! {
-            client = self.handshaker.handshake(socket, timeout) => client,
+            client = self.handshaker.handshake(socket, peer.ip(), timeout) => client,
             _ = stopping.wait_for(|stop| *stop) => return,
         };
         let client = match client {
@@ -111,8 +109,7 @@ impl Protocol for KafkaProtocol {
                 admission,
                 limits: self.connection_limits.clone(),
             },
-            authenticator: Authenticator::new(now, client.encrypted, client.certified),
-            failures: self.failures.clone(),
+            authenticator: Authenticator::new(now, client.facts.encrypted, client.certified),
             stopping,
         };
         connection.serve(client.stream).await;

@@ -4,7 +4,7 @@ use super::connection::Connection;
 use crate::api::{Answer, Answering, Context, Handler};
 use logd_base::access::CertificateRules;
 use logd_base::config::start::ListenerSecurity;
-use logd_base::login::{Admission, Authenticator};
+use logd_base::login::{Admission, Authenticator, LoginService};
 use logd_network::{ConnectionLimits, ConnectionTimeouts, FREE_BYTES, SharedLimits};
 use logd_proto::api::encode_request;
 use logd_proto::api::served::{Request, Response};
@@ -118,9 +118,11 @@ fn connect_over(bounds: ConnectionLimits, limits: SharedLimits, pipe_bytes: usiz
         terms: ListenerSecurity::OPEN,
         frame_bytes_max: 1 << 16,
         failure_delay: Duration::ZERO,
-        certificate_rules: CertificateRules::parse("DEFAULT").expect("a rule"),
         users: Arc::default(),
-        verifiers: Default::default(),
+        logins: Arc::new(LoginService::new(
+            CertificateRules::parse("DEFAULT").expect("a rule"),
+            Default::default(),
+        )),
     });
     let authenticator = Authenticator::new(open.clone(), false, None);
     let admission = watch::channel(open).1;
@@ -134,7 +136,6 @@ fn connect_over(bounds: ConnectionLimits, limits: SharedLimits, pipe_bytes: usiz
             limits: watch::channel(bounds).1,
         },
         authenticator,
-        failures: Arc::default(),
         stopping,
     };
     let served = tokio::spawn(connection.serve(socket));

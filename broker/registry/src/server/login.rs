@@ -5,16 +5,17 @@ use crate::api::LISTENER;
 use crate::error::{ErrorCode, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use logd_base::access::{AUDIT, Principal, shortened};
-use logd_base::config::start::{ClientCertificates, SaslMechanism, TlsMode};
-use logd_base::login::{Admission, Failures, PasswordError, TokenError};
-use logd_base::metrics;
-use logd_base::tls::{Subject, subject};
+use logd_base::access::{Principal, shortened};
+use logd_base::config::start::SaslMechanism;
+use logd_base::login::{
+    Access, Admission, ConnectionFacts, LoginAttempt, LoginService, PasswordError, PortKind,
+    TokenError,
+};
 use logd_network::http::Client;
 use logd_network::log_rejected;
 use parking_lot::Mutex;
-use std::sync::Arc;
-use std::time::Instant;
+
+const PORT: PortKind = PortKind::SchemaRegistry;
 
 /// Values of the `mechanism` label of the login metric.
 const BY_PASSWORD: &str = "registry-password";
@@ -24,9 +25,7 @@ const BY_CERTIFICATE: &str = "registry-x509";
 /// One per connection.
 pub struct HttpAuthenticator {
     pub client: Client,
-    certificate: Option<Subject>,
-    /// Shared by the port's connections.
-    failures: Arc<Mutex<Failures>>,
+    facts: ConnectionFacts,
     /// The last principal, whose login is in the audit log.
     audited: Mutex<Option<Principal>>,
 }
@@ -36,11 +35,14 @@ fn rejected<T>(why: &str) -> Result<T> {
 }
 
 impl HttpAuthenticator {
-    pub fn new(client: Client, failures: Arc<Mutex<Failures>>) -> Self {
+    pub fn new(client: Client, logins: &LoginService) -> Self {
         Self {
-            certificate: client.certificate.as_deref().and_then(subject),
+            facts: logins.connection_facts(
+                client.address.ip(),
+                client.encrypted,
+                client.certificate.as_deref(),
+            ),
             client,
-            failures,
             audited: Mutex::default(),
         }
     }
@@ -51,17 +53,18 @@ impl HttpAuthenticator {
         authorization: Option<&str>,
     ) -> Result<Principal> {
         let (terms, peer) = (&admission.terms, self.client.address);
-        if terms.tls == TlsMode::On && !self.client.encrypted {
-            return rejected("this port requires TLS (https://)");
-        }
-        let certified = self
-            .certified(admission)
-            .inspect_err(|error| log_rejected(peer, LISTENER, &error.message))?;
+        let access = match PORT.decide(terms, &self.facts) {
+            Ok(access) => access,
+            Err(refusal) => {
+                log_rejected(peer, LISTENER, &refusal.to_string());
+                return rejected(&refusal.for_http());
+            }
+        };
         // A port without passwords and tokens ignores them, so that clients can get theirs before it is secured.
         let authorization = authorization.filter(|_| !terms.mechanisms.is_empty());
         let (mechanism, result) = match (
             authorization.map(|header| header.split_once(' ').unwrap_or_default()),
-            certified,
+            access,
         ) {
             (Some((scheme, secret)), _) if scheme.eq_ignore_ascii_case("basic") => (
                 BY_PASSWORD,
@@ -74,50 +77,35 @@ impl HttpAuthenticator {
             (Some(_), _) => {
                 return rejected("the Authorization header must have the scheme Basic or Bearer");
             }
-            (None, Some(owner)) => (BY_CERTIFICATE, Ok(owner)),
-            (None, None) if terms.required => return rejected("this port requires a login"),
-            (None, None) => return Ok(Principal::anonymous()),
+            (None, Access::Certified(owner)) => (BY_CERTIFICATE, Ok(owner)),
+            (None, Access::CredentialsRequired) => return rejected("this port requires a login"),
+            (None, Access::Anonymous) => return Ok(Principal::anonymous()),
         };
+        let attempt = LoginAttempt {
+            port: PORT,
+            listener: LISTENER,
+            peer,
+            mechanism,
+        };
+        let logins = &admission.logins;
         match &result {
-            Ok(principal)
-                if self.audited.lock().replace(principal.clone()).as_ref() != Some(principal) =>
-            {
-                metrics::logged_in(mechanism, true);
-                tracing::info!(target: AUDIT, principal = shortened(principal.as_str()), %peer, listener = LISTENER, mechanism, "logged in");
+            Ok(principal) => {
+                if self.audited.lock().replace(principal.clone()).as_ref() != Some(principal) {
+                    logins.succeeded(attempt, principal);
+                }
             }
             Err(error) if error.is(ErrorCode::Unauthenticated) => {
-                metrics::logged_in(mechanism, false);
-                log_rejected(peer, LISTENER, &error.message);
-                let delay =
-                    self.failures
-                        .lock()
-                        .note(peer.ip(), admission.failure_delay, Instant::now());
-                tokio::time::sleep(delay).await;
+                logins
+                    .rejected(attempt, &error.message, admission.failure_delay)
+                    .await;
             }
-            _ => {}
+            Err(_) => logins.unavailable(attempt),
         }
         result
     }
 
-    fn certified(&self, admission: &Admission) -> Result<Option<Principal>> {
-        match (admission.terms.client_certificates, &self.certificate) {
-            (ClientCertificates::Required, None) => {
-                rejected("this port requires a client certificate")
-            }
-            (ClientCertificates::None, _) | (_, None) => Ok(None),
-            (_, Some(subject)) => match admission
-                .certificate_rules
-                .principal(&subject.name, &subject.legacy_name)
-            {
-                None => rejected("no rule of auth.certificate_rules fits the client's certificate"),
-                owner => Ok(owner),
-            },
-        }
-    }
-
     fn require_private_connection(&self, admission: &Admission) -> Result<()> {
-        let is_local = self.client.address.ip().to_canonical().is_loopback();
-        match self.client.encrypted || is_local || admission.terms.cleartext_without_tls {
+        match PORT.accepts_secrets(&admission.terms, &self.facts) {
             true => Ok(()),
             false => rejected("passwords and tokens need TLS (https://)"),
         }
@@ -137,15 +125,10 @@ impl HttpAuthenticator {
         else {
             return rejected("the credentials are not USER:PASSWORD in UTF-8 and base64");
         };
-        let (passwords, peer) = (&admission.verifiers.passwords, self.client.address.ip());
-        match passwords
-            .verify(
-                &admission.users,
-                user,
-                password.as_bytes(),
-                &mechanisms,
-                peer,
-            )
+        let (credentials, peer) = ((user, password.as_bytes()), self.client.address.ip());
+        match admission
+            .logins
+            .verify_password(&admission.users, credentials, &mechanisms, peer)
             .await
         {
             Ok(_) => Ok(Principal::user(user)),
@@ -164,7 +147,7 @@ impl HttpAuthenticator {
             .terms
             .mechanisms
             .contains(&SaslMechanism::OAuthBearer);
-        let Some(tokens) = admission.verifiers.tokens.as_ref().filter(|_| is_enabled) else {
+        let Some(tokens) = admission.logins.tokens().filter(|_| is_enabled) else {
             return rejected("this cluster has no logins with a token");
         };
         match tokens.verify(token).await {

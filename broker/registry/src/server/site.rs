@@ -12,14 +12,12 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::TlsMode;
-use logd_base::login::Failures;
 use logd_base::metrics::SchemaRegistryMetrics;
 use logd_base::tls::Certificates;
 use logd_network::http::{
     Client, RequestBody, RequestHandler, Site, SiteLimits, StallLimit, TlsPolicy,
 };
 use logd_network::{ListenerSettings, SharedLimits, log_closed};
-use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,7 +39,6 @@ pub struct RegistrySite {
     certificates: Option<Certificates>,
     connections: SharedLimits,
     body_memory: Semaphore,
-    login_failures: Arc<Mutex<Failures>>,
     metrics: SchemaRegistryMetrics,
 }
 
@@ -67,7 +64,6 @@ impl RegistrySite {
             certificates,
             connections,
             body_memory: Semaphore::new(SHARED_BODY_BYTES),
-            login_failures: Arc::default(),
             metrics: SchemaRegistryMetrics::default(),
         }
     }
@@ -228,11 +224,8 @@ impl Site for RegistrySite {
         let permit = permit
             .map_err(|full| log_closed(client.address, LISTENER, &full.to_string()))
             .ok()?;
-        let connection = Arc::new((
-            HttpAuthenticator::new(client, self.login_failures.clone()),
-            self,
-            permit,
-        ));
+        let logins = self.listener.admission.borrow().logins.clone();
+        let connection = Arc::new((HttpAuthenticator::new(client, &logins), self, permit));
         Some(Box::new(move |request| {
             let connection = connection.clone();
             Box::pin(async move {

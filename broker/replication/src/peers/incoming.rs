@@ -6,6 +6,7 @@
 
 use super::connector::Security;
 use crate::config::start::TlsMode;
+use crate::login::{ConnectionFacts, PortKind, rpc_policy};
 use crate::tls::{self, Stream, Subject, broker_names, subject};
 use futures_util::FutureExt;
 use futures_util::stream::{Stream as Values, poll_fn};
@@ -176,15 +177,16 @@ impl AsyncWrite for Arrived {
 pub(super) fn incoming(
     socket: TcpListener,
     security: Option<Security>,
+    mode: watch::Receiver<TlsMode>,
     most: usize,
 ) -> impl Values<Item = io::Result<Arrived>> {
     let places = Arc::new(Semaphore::new(most));
     let mut arrived = tls::accept(socket, "rpc", move |socket, peer| {
-        let (security, places) = (security.clone(), places.clone());
+        let (security, mode, places) = (security.clone(), mode.clone(), places.clone());
         async move {
             let place = places.try_acquire_owned();
             let place = place.map_err(|_| format!("{most} connections are open already"))?;
-            enter(socket, peer, security, place).await
+            enter(socket, peer, security, mode, place).await
         }
     });
     let listening = watch::Sender::new(());
@@ -196,32 +198,34 @@ async fn enter(
     socket: TcpStream,
     peer: SocketAddr,
     security: Option<Security>,
+    mode: watch::Receiver<TlsMode>,
     place: OwnedSemaphorePermit,
 ) -> Result<Arrived, String> {
-    let anybody = Caller {
-        peer,
-        certified: None,
+    let current = *mode.borrow();
+    let encrypted = security.is_some() && tls::speaks_tls(&socket).await?;
+    let Some(security) = security.filter(|_| encrypted) else {
+        let access = PortKind::Rpc.decide(&rpc_policy(current), &ConnectionFacts::default());
+        access.map_err(|_| "plaintext connection, but rpc.tls requires TLS")?;
+        let anybody = Caller {
+            peer,
+            certified: None,
+        };
+        return Ok(Arrived::new(
+            Stream::Plain(socket),
+            anybody,
+            is_on(mode),
+            place,
+        ));
     };
-    let Some(security) = security else {
-        let stream = Stream::Plain(socket);
-        return Ok(Arrived::new(stream, anybody, pending(), place));
-    };
-    let mode = *security.mode.borrow();
-    match (mode, tls::speaks_tls(&socket).await?) {
-        (TlsMode::On, false) => return Err("plaintext connection, but rpc.tls requires TLS".into()),
-        (_, false) => {
-            let (stream, closed) = (Stream::Plain(socket), is_on(security.mode));
-            return Ok(Arrived::new(stream, anybody, closed, place));
-        }
-        (TlsMode::Off, true) => return Err("TLS connection, but rpc.tls is off".into()),
-        _ => {}
+    if current == TlsMode::Off {
+        return Err("TLS connection, but rpc.tls is off".into());
     }
     let stream = tls::encrypted(socket, security.certificates.rpc_acceptor()).await?;
     let shown = stream.certificate().ok_or("it presented no certificate")?;
     let certified = Certified {
         subject: subject(shown).ok_or("the subject of its certificate cannot be read")?,
         names: broker_names(shown, &security.peers).into(),
-        mode: security.mode,
+        mode,
     };
     let caller = Caller {
         peer,
@@ -248,7 +252,7 @@ mod tests {
     async fn who_does_not_begin_to_speak_is_let_go_and_who_does_may_be_quiet() {
         let socket = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = socket.local_addr().unwrap();
-        let mut arrived = Box::pin(incoming(socket, None, 2));
+        let mut arrived = Box::pin(incoming(socket, None, watch::channel(TlsMode::Off).1, 2));
         for (said, goes) in [(PREFACE_BYTES - 1, true), (PREFACE_BYTES, false)] {
             let mut client = TcpStream::connect(address).await.unwrap();
             client.write_all(&vec![b'x'; said]).await.unwrap();
@@ -267,7 +271,7 @@ mod tests {
     async fn connections_end_with_their_listener() {
         let socket = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = socket.local_addr().unwrap();
-        let mut arrived = Box::pin(incoming(socket, None, 1));
+        let mut arrived = Box::pin(incoming(socket, None, watch::channel(TlsMode::Off).1, 1));
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(&[b'x'; PREFACE_BYTES]).await.unwrap();
         let mut here = arrived.next().await.unwrap().unwrap();
@@ -280,7 +284,7 @@ mod tests {
     async fn more_connections_than_there_may_be_are_refused_until_one_ends() {
         let socket = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = socket.local_addr().unwrap();
-        let mut arrived = Box::pin(incoming(socket, None, 1));
+        let mut arrived = Box::pin(incoming(socket, None, watch::channel(TlsMode::Off).1, 1));
         let _first = TcpStream::connect(address).await.unwrap();
         let here = arrived.next().await.unwrap().unwrap();
         let mut second = TcpStream::connect(address).await.unwrap();

@@ -6,6 +6,7 @@ use super::connector::Security;
 use super::endpoint::{MESSAGE_BYTES_MAX, windows};
 use super::incoming::incoming;
 use super::server::BrokerService;
+use crate::config::start::TlsMode;
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::broker_server::BrokerServer;
 use std::future::Future;
@@ -13,6 +14,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
@@ -29,6 +31,7 @@ pub struct RpcListener {
     socket: TcpListener,
     address: SocketAddr,
     security: Option<Security>,
+    mode: watch::Receiver<TlsMode>,
 }
 
 impl RpcListener {
@@ -41,13 +44,18 @@ impl RpcListener {
             socket,
             address,
             security: None,
+            mode: watch::channel(TlsMode::Off).1,
         })
     }
 
-    /// Speaks TLS, as far as these want it.
+    /// Without `security`, the port refuses every connection while `mode` is on.
     #[must_use]
-    pub fn secured(self, security: Option<Security>) -> Self {
-        Self { security, ..self }
+    pub fn secured(self, security: Option<Security>, mode: watch::Receiver<TlsMode>) -> Self {
+        Self {
+            security,
+            mode,
+            ..self
+        }
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -87,7 +95,7 @@ impl RpcListener {
             .http2_keepalive_interval(Some(PING_EVERY))
             .http2_keepalive_timeout(Some(PING_DEADLINE));
         let server = server.add_routes(others.add_service(Receiving(service)));
-        let incoming = incoming(self.socket, self.security, CONNECTIONS_MAX);
+        let incoming = incoming(self.socket, self.security, self.mode, CONNECTIONS_MAX);
         Box::pin(server.serve_with_incoming(incoming))
     }
 }

@@ -73,7 +73,7 @@ pub use mutants::TieredMutant;
 pub use parcels::together_bytes_max;
 pub use progress::{LearnerPurpose, Members, ReplicationProgress};
 pub use proposal::{Pending, ProposeError, Refusal};
-pub use replay::replay_local;
+pub use replay::{replay_contents, replay_local};
 pub use role::{OnRole, Role};
 pub(crate) use runtime::ReadThreads;
 pub use runtime::{

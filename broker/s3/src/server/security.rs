@@ -7,6 +7,7 @@ use logd_base::access::{
 };
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::ListenerSecurity;
+use logd_base::login::{Access, ConnectionFacts, LoginService, PortKind, Refusal};
 use logd_base::metrics::S3Metrics;
 use logd_cluster::View;
 use logd_network::authorizer::{self, Authorizer};
@@ -24,6 +25,7 @@ pub const LISTENER: &str = "s3";
 pub struct SecurityParts {
     pub authorizer: Arc<Authorizer>,
     pub settings: DynamicConfig,
+    pub logins: Arc<LoginService>,
     pub master_secret: MasterSecret,
     /// Shared with the other listeners.
     pub limits: SharedLimits,
@@ -72,6 +74,7 @@ impl Secrets for S3Security {
 pub(super) struct S3Connection {
     security: Arc<S3Security>,
     pub client: Client,
+    facts: ConnectionFacts,
     registration: Mutex<ClientRegistration>,
     _permit: ConnectionPermit,
 }
@@ -81,12 +84,19 @@ impl S3Connection {
         let clients = security.parts.limits.clients();
         let registration = clients.register(client.address.ip(), LISTENER.into(), client.encrypted);
         security.metrics.connection_opened();
+        let (logins, certificate) = (&security.parts.logins, client.certificate.as_deref());
         Self {
+            facts: logins.connection_facts(client.address.ip(), client.encrypted, certificate),
             security,
             client,
             registration: Mutex::new(registration),
             _permit: permit,
         }
+    }
+
+    /// By the current settings.
+    pub fn access(&self) -> Result<Access, Refusal> {
+        PortKind::S3.decide(&self.security.terms(), &self.facts)
     }
 }
 
@@ -108,8 +118,8 @@ impl Connection for S3Connection {
     ) -> Option<Arc<dyn Requester>> {
         let principal = match access_key_id {
             Some(id) => Principal::user(&self.security.keys().get(id)?.user),
-            None if self.security.terms().required => return None,
-            None => Principal::anonymous(),
+            None if self.access() == Ok(Access::Anonymous) => Principal::anonymous(),
+            None => return None,
         };
         self.registration.lock().identify(&principal, LISTENER);
         Some(Arc::new(S3Requester {

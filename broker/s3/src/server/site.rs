@@ -57,16 +57,10 @@ impl S3Site {
     }
 
     /// Checked for every request, because settings and keys change while connections stay.
-    fn refusal(&self, client: &Client) -> Option<Answer> {
-        let terms = self.security.terms();
-        if terms.tls == TlsMode::On && !client.encrypted {
-            return Some(Answer::denied("this endpoint requires TLS (https://)"));
-        }
-        if terms.client_certificates == ClientCertificates::Required && client.certificate.is_none()
-        {
-            return Some(Answer::denied(
-                "this endpoint requires a client certificate",
-            ));
+    fn refusal(&self, connection: &S3Connection) -> Option<Answer> {
+        let client = &connection.client;
+        if let Err(refusal) = connection.access() {
+            return Some(Answer::denied(&refusal.for_http()));
         }
         let reason = self.security.check_master_secret().err()?.to_string();
         log_closed(client.address, LISTENER, &reason);
@@ -79,7 +73,7 @@ impl S3Site {
         connection: Arc<S3Connection>,
     ) -> Response {
         let (begun, client) = (Instant::now(), connection.client.clone());
-        let answer = match self.refusal(&client) {
+        let answer = match self.refusal(&connection) {
             Some(refusal) => refusal,
             None => self.endpoint.call(request, connection).await,
         };

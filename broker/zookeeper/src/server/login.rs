@@ -5,20 +5,18 @@
 
 use super::credentials::{Credentials, PasswordLogin, Proof};
 use crate::tree::digest_id;
-use logd_base::access::{AUDIT, Principal, shortened};
-use logd_base::config::start::{ClientCertificates, ListenerSecurity, SaslMechanism, TlsMode};
-use logd_base::login::{Admission, Failures, PasswordError};
+use logd_base::access::{Principal, shortened};
+use logd_base::config::start::{ListenerSecurity, SaslMechanism};
+use logd_base::login::{Access, Admission, ConnectionFacts, LoginAttempt, PasswordError, PortKind};
 use logd_base::metrics;
 use logd_base::tls::{Stream, subject};
 use logd_cluster::View;
 use logd_network::{ClientRegistration, ClientRegistry, HandshakeError, Handshaker, log_rejected};
-use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tracing::debug;
 
 /// Names the port in the audit log and the metrics, and stands in for the client id, which the protocol lacks.
 pub(super) const LISTENER: &str = "zookeeper";
@@ -39,7 +37,6 @@ pub struct Authenticator {
     handshaker: Handshaker,
     metadata: View,
     clients: ClientRegistry,
-    failures: Arc<Mutex<Failures>>,
 }
 
 /// What the connection does with an auth packet.
@@ -62,7 +59,7 @@ pub enum AuthOutcome {
 pub struct ClientLogin {
     authenticator: Authenticator,
     admission: watch::Receiver<Arc<Admission>>,
-    encrypted: bool,
+    facts: ConnectionFacts,
     credentials: Credentials,
     resumes_session: bool,
     failed_attempts: u8,
@@ -75,7 +72,6 @@ impl Authenticator {
             handshaker,
             metadata,
             clients,
-            failures: Arc::default(),
         }
     }
 
@@ -86,7 +82,11 @@ impl Authenticator {
         peer: SocketAddr,
         first_byte_timeout: Duration,
     ) -> Option<(Stream, ClientLogin)> {
-        let client = match self.handshaker.handshake(socket, first_byte_timeout).await {
+        let client = match self
+            .handshaker
+            .handshake(socket, peer.ip(), first_byte_timeout)
+            .await
+        {
             Ok(client) => client,
             Err(HandshakeError::Silent) => return None,
             Err(error) => {
@@ -109,14 +109,15 @@ impl Authenticator {
                 let terms = &admission.borrow().terms;
                 (
                     Principal::anonymous(),
-                    proof_without_certificate(terms, client.encrypted),
+                    proof_without_certificate(terms, &client.facts),
                 )
             }
         };
+        let encrypted = client.facts.encrypted;
         let login = ClientLogin {
             authenticator: self.clone(),
             admission,
-            encrypted: client.encrypted,
+            facts: client.facts,
             credentials: Credentials {
                 peer,
                 principal,
@@ -125,9 +126,7 @@ impl Authenticator {
             },
             resumes_session: false,
             failed_attempts: 0,
-            registration: self
-                .clients
-                .register(peer.ip(), LISTENER.into(), client.encrypted),
+            registration: self.clients.register(peer.ip(), LISTENER.into(), encrypted),
         };
         Some((client.stream, login))
     }
@@ -142,10 +141,9 @@ impl Authenticator {
         let (user, password) = split_digest(auth).ok_or(PasswordError::Wrong)?;
         let metadata = self.metadata.borrow().clone();
         let mechanisms = admission.terms.password_mechanisms();
-        let passwords = &admission.verifiers.passwords;
-        let users = &metadata.users;
-        let mut checked = passwords
-            .verify(users, user, password, &mechanisms, peer)
+        let (logins, users) = (&admission.logins, &metadata.users);
+        let mut checked = logins
+            .verify_password(users, (user, password), &mechanisms, peer)
             .await;
         // Unlike PLAIN, this port accepts the password of each enabled SCRAM mechanism.
         if checked == Err(PasswordError::Wrong)
@@ -155,8 +153,8 @@ impl Authenticator {
                 .mechanisms
                 .contains(&SaslMechanism::Scram(weaker))
         {
-            checked = passwords
-                .verify(users, user, password, &[weaker], peer)
+            checked = logins
+                .verify_password(users, (user, password), &[weaker], peer)
                 .await;
         }
         let login = PasswordLogin {
@@ -177,10 +175,9 @@ impl ClientLogin {
     pub fn begin_session(&mut self, resumes: bool) -> Option<Credentials> {
         self.resumes_session = resumes;
         let admission = self.admission.borrow().clone();
-        if let Err(reason) =
-            check_admission(&admission.terms, self.encrypted, &self.credentials.proof)
+        if let Err(reason) = check_admission(&admission.terms, &self.facts, &self.credentials.proof)
         {
-            self.refuse(reason);
+            self.refuse(&reason);
             return None;
         }
         match self.credentials.proof {
@@ -226,6 +223,7 @@ impl ClientLogin {
                 return AuthOutcome::LoggedIn(self.credentials());
             }
             Err(error @ PasswordError::Overloaded) => {
+                admission.logins.unavailable(self.attempt(BY_PASSWORD));
                 self.refuse(&error.to_string());
                 return AuthOutcome::Overloaded;
             }
@@ -235,34 +233,26 @@ impl ClientLogin {
                 None => "the digest is not of the form user:password".to_owned(),
             },
         };
-        metrics::logged_in(BY_PASSWORD, false);
         self.failed_attempts += 1;
-        let (peer, delay) = (self.credentials.peer, admission.failure_delay);
+        let (attempt, delay) = (self.attempt(BY_PASSWORD), admission.failure_delay);
         if required {
-            self.refuse(&reason);
-            let delay = self
-                .authenticator
-                .failures
-                .lock()
-                .note(peer.ip(), delay, Instant::now());
-            tokio::time::sleep(delay).await;
+            admission.logins.rejected(attempt, &reason, delay).await;
             // A reconnecting client repeats its digests in any order, so its login may still follow.
             return match self.resumes_session && self.failed_attempts < ATTEMPTS_MAX {
                 true => AuthOutcome::Forward,
                 false => AuthOutcome::Failed,
             };
         }
-        // Applications that predate the users have digests of their own for node ACLs. They stay anonymous, and the delay
-        // does not grow, since it would outlast their sessions.
-        debug!(target: AUDIT, %peer, listener = LISTENER, reason, "not logged in");
-        tokio::time::sleep(delay).await;
+        // Applications that predate the users have digests of their own for node ACLs, and stay anonymous.
+        admission.logins.ignored(attempt, &reason, delay).await;
         AuthOutcome::Forward
     }
 
     /// Audits a SASL request. The connection must then close.
     pub fn refuse_sasl(&mut self) {
-        metrics::logged_in(BY_SASL, false);
-        self.refuse("SASL is not supported on this port: use a certificate or the digest scheme (in Java: zookeeper.sasl.client=false)");
+        let reason = "SASL is not supported on this port: use a certificate or the digest scheme (in Java: zookeeper.sasl.client=false)";
+        let logins = self.admission.borrow().logins.clone();
+        logins.refused(self.attempt(BY_SASL), reason);
     }
 
     /// Resolves when changed settings no longer admit this connection. Cancel safe.
@@ -274,21 +264,29 @@ impl ClientLogin {
             }
             let admission = self.admission.borrow_and_update().clone();
             if let Err(reason) =
-                check_admission(&admission.terms, self.encrypted, &self.credentials.proof)
+                check_admission(&admission.terms, &self.facts, &self.credentials.proof)
             {
-                return self.refuse(reason);
+                return self.refuse(&reason);
             }
         }
     }
 
-    fn record_login(&mut self, mechanism: &str) {
-        let Credentials {
-            peer, principal, ..
-        } = &self.credentials;
+    fn attempt(&self, mechanism: &'static str) -> LoginAttempt<'static> {
+        LoginAttempt {
+            port: PortKind::ZooKeeper,
+            listener: LISTENER,
+            peer: self.credentials.peer,
+            mechanism,
+        }
+    }
+
+    fn record_login(&mut self, mechanism: &'static str) {
+        let (principal, logins) = (
+            &self.credentials.principal,
+            self.admission.borrow().logins.clone(),
+        );
         self.registration.identify(principal, LISTENER);
-        metrics::logged_in(mechanism, true);
-        let principal = shortened(principal.as_str());
-        debug!(target: AUDIT, principal, %peer, listener = LISTENER, mechanism, "logged in");
+        logins.succeeded(self.attempt(mechanism), principal);
     }
 
     fn refuse(&self, reason: &str) {
@@ -296,9 +294,10 @@ impl ClientLogin {
     }
 }
 
-fn proof_without_certificate(terms: &ListenerSecurity, encrypted: bool) -> Proof {
+fn proof_without_certificate(terms: &ListenerSecurity, facts: &ConnectionFacts) -> Proof {
     match (
-        encrypted && !terms.password_mechanisms().is_empty(),
+        PortKind::ZooKeeper.accepts_secrets(terms, facts)
+            && !terms.password_mechanisms().is_empty(),
         terms.required,
     ) {
         (true, true) => Proof::PasswordRequired,
@@ -311,25 +310,23 @@ fn proof_without_certificate(terms: &ListenerSecurity, encrypted: bool) -> Proof
 /// Whether a connection may have a session under these terms. The error is the reason for the audit log.
 fn check_admission(
     terms: &ListenerSecurity,
-    encrypted: bool,
+    facts: &ConnectionFacts,
     proof: &Proof,
-) -> Result<(), &'static str> {
-    if !encrypted && terms.tls == TlsMode::On {
-        return Err("this port requires TLS");
-    }
-    match (proof, terms.client_certificates) {
-        (Proof::Certificate { .. }, ClientCertificates::None) => {
-            Err("this port no longer accepts certificates")
-        }
-        (Proof::Certificate { .. }, _) => Ok(()),
-        (_, ClientCertificates::Required) => Err("this port requires a client certificate"),
+) -> Result<(), String> {
+    let access = PortKind::ZooKeeper.decide(terms, facts);
+    let reason = match (proof, access.map_err(|refusal| refusal.to_string())?) {
+        (Proof::Certificate { .. }, Access::Certified(_)) => return Ok(()),
+        (Proof::Certificate { .. }, _) => "this port no longer accepts certificates",
         (Proof::Password(login), _) if !terms.password_mechanisms().contains(&login.mechanism) => {
-            Err("the mechanism of the user's password is no longer in auth.mechanisms")
+            "the mechanism of the user's password is no longer in auth.mechanisms"
         }
-        (Proof::Impossible, _) => Err(LOGIN_REQUIRED),
-        (Proof::Anonymous | Proof::PasswordOptional, _) if terms.required => Err(LOGIN_REQUIRED),
-        _ => Ok(()),
-    }
+        (Proof::Impossible, _)
+        | (Proof::Anonymous | Proof::PasswordOptional, Access::CredentialsRequired) => {
+            LOGIN_REQUIRED
+        }
+        _ => return Ok(()),
+    };
+    Err(reason.to_owned())
 }
 
 /// Splits at the first colon, as ZooKeeper does.
@@ -341,7 +338,8 @@ fn split_digest(auth: &[u8]) -> Option<(&str, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use logd_base::config::start::SaslMechanism;
+    use logd_base::config::start::{ClientCertificates, TlsMode};
+    use logd_base::login::CertificateOwner;
     use logd_proto::scram::Mechanism;
 
     fn secured() -> ListenerSecurity {
@@ -351,7 +349,14 @@ mod tests {
             mechanisms: vec![SaslMechanism::Scram(Mechanism::Sha512)],
             cleartext_without_tls: false,
             required: true,
-            session: None,
+            ..ListenerSecurity::OPEN
+        }
+    }
+
+    fn facts(encrypted: bool) -> ConnectionFacts {
+        ConnectionFacts {
+            encrypted,
+            ..ConnectionFacts::default()
         }
     }
 
@@ -359,24 +364,27 @@ mod tests {
     fn a_password_is_accepted_only_over_tls() {
         let terms = secured();
         assert_eq!(
-            proof_without_certificate(&terms, true),
+            proof_without_certificate(&terms, &facts(true)),
             Proof::PasswordRequired
         );
-        let plaintext = proof_without_certificate(&terms, false);
-        assert!(check_admission(&terms, false, &plaintext).is_err());
+        let plaintext = proof_without_certificate(&terms, &facts(false));
+        assert!(check_admission(&terms, &facts(false), &plaintext).is_err());
         let optional = ListenerSecurity {
             required: false,
             ..terms
         };
         assert_eq!(
-            proof_without_certificate(&optional, true),
+            proof_without_certificate(&optional, &facts(true)),
             Proof::PasswordOptional
         );
         assert_eq!(
-            proof_without_certificate(&optional, false),
+            proof_without_certificate(&optional, &facts(false)),
             Proof::Anonymous
         );
-        assert_eq!(check_admission(&optional, false, &Proof::Anonymous), Ok(()));
+        assert_eq!(
+            check_admission(&optional, &facts(false), &Proof::Anonymous),
+            Ok(())
+        );
     }
 
     #[test]
@@ -391,7 +399,7 @@ mod tests {
                 cleartext_without_tls: true,
                 ..secured()
             };
-            assert_eq!(proof_without_certificate(&terms, encrypted), proof);
+            assert_eq!(proof_without_certificate(&terms, &facts(encrypted)), proof);
         }
     }
 
@@ -408,8 +416,14 @@ mod tests {
         let admitted = |change: fn(&mut ListenerSecurity)| {
             let mut terms = secured();
             change(&mut terms);
-            [&certificate, &password, &Proof::PasswordOptional]
-                .map(|proof| check_admission(&terms, true, proof).is_ok())
+            [&certificate, &password, &Proof::PasswordOptional].map(|proof| {
+                let owner = CertificateOwner::Mapped(Principal::user("CN=ann"));
+                let facts = ConnectionFacts {
+                    certificate: (*proof == certificate).then_some(owner),
+                    ..facts(true)
+                };
+                check_admission(&terms, &facts, proof).is_ok()
+            })
         };
         assert_eq!(admitted(|terms| terms.required = false), [true, true, true]);
         assert_eq!(admitted(|_| ()), [true, true, false]);

@@ -65,6 +65,14 @@ struct UnreportedBroker {
     reason: String,
 }
 
+/// A port that refuses every client, because its broker cannot enforce a security setting.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct ClosedPort {
+    node: i32,
+    port: String,
+    reason: String,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Health {
     healthy: bool,
@@ -73,6 +81,8 @@ struct Health {
     dead_brokers: Vec<i32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unreported_brokers: Vec<UnreportedBroker>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    closed_ports: Vec<ClosedPort>,
     /// Includes the full ones.
     slow_disks: Vec<i32>,
     #[serde(flatten)]
@@ -125,8 +135,14 @@ impl From<api::HealthResponse> for Health {
                 node: broker.node_id,
                 reason: broker.reason,
             });
+        let closed_ports = told.closed_ports.into_iter().map(|closed| ClosedPort {
+            node: closed.node_id,
+            port: closed.port,
+            reason: closed.reason,
+        });
         Health {
             healthy: told.healthy,
+            closed_ports: closed_ports.collect(),
             metadata_leaderless: told.metadata_leaderless,
             metadata_voters_missing: told.metadata_voters_missing,
             dead_brokers: told.dead_brokers,
@@ -161,6 +177,12 @@ impl Health {
         }
         words.extend(self.unreported());
         words.extend(self.disk_problems());
+        if !self.closed_ports.is_empty() {
+            words.push(format!(
+                "{} closed",
+                count(self.closed_ports.len() as u64, "port")
+            ));
+        }
         for (names, what) in kinds {
             if !names.is_empty() {
                 let names = count(names.len() as u64, "partition");
@@ -263,6 +285,13 @@ impl Shown for Health {
         let dead = (!dead.is_empty()).then(|| format!("dead: {}", joined(dead)));
         let problems: Vec<_> = dead.into_iter().chain(self.unreported()).collect();
         row("brokers", !problems.is_empty(), problems.join("; "));
+        for ClosedPort { node, port, reason } in &self.closed_ports {
+            row(
+                "ports",
+                true,
+                format!("broker {node} has closed its port {port}: {reason}"),
+            );
+        }
         if self.slow_disks.is_empty() {
             row("disks", false, String::new());
         }
@@ -434,6 +463,7 @@ mod tests {
             metadata_voters_missing: 0,
             dead_brokers: vec![],
             unreported_brokers: vec![],
+            closed_ports: vec![],
             slow_disks: vec![],
             disk_alarms: DiskAlarms::default(),
             leaderless: vec![],

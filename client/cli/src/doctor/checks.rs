@@ -139,6 +139,8 @@ fn brokers(facts: &Facts) -> Finding {
     }
     let unreported = health.iter().flat_map(|health| &health.unreported_brokers);
     found.extend(unreported.map(ToString::to_string));
+    let closed = health.iter().flat_map(|health| &health.closed_ports);
+    found.extend(closed.map(ToString::to_string));
     match (facts.kafka(), found.is_empty()) {
         (None, true) => Finding::unknown("brokers", "not a Kafka listener"),
         _ => {

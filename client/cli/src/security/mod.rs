@@ -30,7 +30,7 @@ pub enum Action {
         #[arg(long, value_name = "FILE")]
         listener_ca: Option<PathBuf>,
     },
-    /// List each broker's certificates, trusted CAs and revocation lists; exits with 6 if a broker cannot use its files
+    /// List each broker's certificates, trusted CAs and revocation lists; exits with 6 if a broker cannot use its files, or lacks a list
     Certificates {
         /// Also list the certificates that clients have presented since the brokers started
         #[arg(long)]
@@ -48,7 +48,7 @@ pub enum Action {
 
 /// Asks one broker for the reports of all.
 pub async fn describe(operator: &mut Operator) -> Result<api::DescribeSecurityResponse, Failure> {
-    let request = api::DescribeSecurityRequest { here: false };
+    let request = api::DescribeSecurityRequest::default();
     Ok(operator
         .ask("security", |mut client| async move {
             client.describe_security(request).await

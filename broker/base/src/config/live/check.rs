@@ -1,12 +1,13 @@
 //! Validates a dynamic change before it is proposed. Pure.
 
 use super::merge::{
-    MergedConfig, SettingError, check_kafka_only, merge, name_of, names, setting_named, unknown,
+    MergedConfig, SettingError, check_kafka_only, merge, names, restricts_access, setting_named,
+    unknown,
 };
 use super::overrides::ConfigOverrides;
 use super::snapshot::ConfigSnapshot;
 use super::throttled;
-use crate::config::start::{Config, NO_AUTH_METHOD, texts};
+use crate::config::start::{Config, texts};
 use crate::config::topic::{self as topic_config, check_default};
 use crate::config::units::Unit;
 use crate::config::unused::unused_of;
@@ -29,29 +30,42 @@ fn check_dynamic_min(name: &str, value: &str) -> Result<(), SettingError> {
     }
 }
 
-/// Authentication can be required only while a method is enabled.
-fn check_auth_method(name: &str, value: &str, config: &Config) -> Result<(), SettingError> {
-    match name == "logd.auth.required" && value == "true" && !config.authenticates() {
-        true => Err(SettingError::Invalid {
-            name: name.to_owned(),
-            value: value.to_owned(),
-            why: NO_AUTH_METHOD.to_owned(),
-        }),
-        false => Ok(()),
-    }
-}
-
-/// Turning TLS off must not make the enabled mechanisms unusable, because nobody could log in to take it back.
-fn check_mechanisms_remain(
-    snapshot: &ConfigSnapshot,
+/// Refuses a change of security settings that would close a port, disable another such setting, or have no effect. Both states
+/// come with their values.
+fn check_security(
     named: &BTreeSet<String>,
-    merged: &MergedConfig,
+    (before, old): (&MergedConfig, &BTreeMap<String, String>),
+    (after, new): (&MergedConfig, &BTreeMap<String, String>),
 ) -> Result<(), SettingError> {
-    let name = name_of("auth.mechanisms");
-    let was_applied = snapshot.one.contains_key(name) || snapshot.all.contains_key(name);
-    match merged.rejected.get(name) {
-        Some(why) if was_applied && named.contains(name_of("tls.mode")) => Err(why.clone()),
-        _ => Ok(()),
+    let is_changed = |name: &str| named.contains(name) && old.get(name) != new.get(name);
+    let Some(first) = named.iter().find(|n| restricts_access(n) && is_changed(n)) else {
+        return Ok(());
+    };
+    let is_new = |name: &str| restricts_access(name) && !before.rejected.contains_key(name);
+    if let Some((_, why)) = after.rejected.iter().find(|(name, _)| is_new(name)) {
+        return Err(why.clone());
+    }
+    let invalid = |name: &str, why| SettingError::Invalid {
+        name: name.to_owned(),
+        value: new.get(name).cloned().unwrap_or_default(),
+        why,
+    };
+    if let Some(closed) = after.config.ports_closed_since(&before.config).first() {
+        let why = format!("it would close the port {}: {}", closed.port, closed.reason);
+        return Err(invalid(first, why));
+    }
+    let mut ineffective = after.config.ineffective_settings.iter();
+    match ineffective
+        .find(|s| s.is_overridden_everywhere && is_changed(s.name) && new.contains_key(s.name))
+    {
+        Some(setting) => Err(invalid(
+            setting.name,
+            format!(
+                "{}; change it there, and restart the brokers",
+                setting.message
+            ),
+        )),
+        None => Ok(()),
     }
 }
 
@@ -117,10 +131,17 @@ pub fn check(
     let after = in_numbers(broker, named, after)?;
     // No broker has the number -1, so only what is set for all counts.
     let node = broker.unwrap_or(-1);
-    let mut values = after.of(None);
-    values.extend(after.of(Some(node)));
-    let mut merged = merge(&snapshot.config, &values);
-    check_mechanisms_remain(snapshot, named, &merged)?;
+    let [old, new] = [&*snapshot.overrides, &after].map(|overrides| {
+        let mut values = overrides.of(None);
+        values.extend(overrides.of(Some(node)));
+        values
+    });
+    let mut merged = merge(&snapshot.config, &new);
+    check_security(
+        named,
+        (&merge(&snapshot.config, &old), &old),
+        (&merged, &new),
+    )?;
     let texts = texts(&merged.raw);
     let mut kept = BTreeMap::new();
     for (name, value) in after.of(broker) {
@@ -131,7 +152,6 @@ pub fn check(
             return Err(why);
         }
         check_dynamic_min(&name, &value)?;
-        check_auth_method(&name, &value, &merged.config)?;
         check_bucket(&name, &value, &merged.config)?;
         let kept_as = match (check_default(&name, &value), setting_named(&name)) {
             (Some(checked), _) => checked?,
@@ -170,7 +190,7 @@ pub fn list_here(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::live::ConfigPublisher;
+    use crate::config::live::{ConfigPublisher, name_of};
     use crate::config::start::RawConfig;
 
     fn set(name: &str, value: &str) -> Result<String, SettingError> {

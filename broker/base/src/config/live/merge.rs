@@ -4,7 +4,7 @@ use super::throttled::{self, THROTTLES};
 use crate::config::did_you_mean;
 use crate::config::raw::SETTINGS;
 use crate::config::setting::{Applies, Setting};
-use crate::config::start::{Config, FAIL_CLOSED_KEYS, RawConfig, overlay};
+use crate::config::start::{Config, RawConfig, StoredSetting, overlay};
 use crate::config::topic::{self as topic_config, check_default, names_of_broker};
 use crate::config::unused::unused_of;
 use std::collections::BTreeMap;
@@ -64,6 +64,15 @@ pub fn name_of(asked: &str) -> &str {
 
 pub(super) fn setting_named(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name)
+}
+
+pub(super) fn security_setting(name: &str) -> Option<&'static Setting> {
+    setting_named(name).filter(|setting| setting.restricts_access())
+}
+
+/// Whether the setting of this name decides who has access.
+pub fn restricts_access(name: &str) -> bool {
+    security_setting(name).is_some()
 }
 
 /// Every name there is.
@@ -130,29 +139,7 @@ pub(super) struct MergedConfig {
     pub rejected: BTreeMap<String, SettingError>,
 }
 
-impl MergedConfig {
-    /// Makes the listeners refuse the clients that a rejected override among `values` would refuse.
-    pub fn fail_closed(&mut self, values: &BTreeMap<String, String>) {
-        let mut wanted = None;
-        for key in FAIL_CLOSED_KEYS {
-            let name = name_of(key);
-            if let Some(value) = values.get(name)
-                && self.rejected.contains_key(name)
-                && let Ok(raw) = overlay(
-                    wanted.as_ref().unwrap_or(&self.raw),
-                    [(key, value.as_str())],
-                )
-            {
-                wanted = Some(raw);
-            }
-        }
-        if let Some(wanted) = wanted {
-            self.config.fail_closed(&wanted);
-        }
-    }
-}
-
-/// Applies all overrides if they are valid together, or else as many as possible.
+/// Applies all overrides if they are valid together, or else as many as possible. A rejected security setting is still enforced.
 pub(super) fn merge(base: &Config, values: &BTreeMap<String, String>) -> MergedConfig {
     let mut rejected = BTreeMap::new();
     let mut waiting = Vec::new();
@@ -163,11 +150,15 @@ pub(super) fn merge(base: &Config, values: &BTreeMap<String, String>) -> MergedC
             Err(why) => drop(rejected.insert(name.clone(), why)),
         }
     }
-    let mut merged = (base.written.clone(), base.clone());
-    if let Ok(all) = try_merge(base, &base.written, &waiting) {
-        merged = all;
-        waiting.clear();
-    }
+    let mut merged = match try_merge(base, &base.written, &waiting) {
+        Ok(all) => {
+            waiting.clear();
+            all
+        }
+        // `base` may have earlier overrides.
+        Err(_) => try_merge(base, &base.written, &[])
+            .unwrap_or_else(|_| (base.written.clone(), base.clone())),
+    };
     // Values that do not fit must not keep out others. One may fit only after another, so all are
     // tried until no more fit.
     let mut moved = true;
@@ -188,7 +179,25 @@ pub(super) fn merge(base: &Config, values: &BTreeMap<String, String>) -> MergedC
             rejected.insert(name.clone(), SettingError::Invalid { name, value, why });
         }
     }
-    let (raw, config) = merged;
+    let (raw, mut config) = merged;
+    let required = name_of("auth.required");
+    let in_file =
+        (base.requires_login && !values.contains_key(required)).then_some((required, "true"));
+    let values = values
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    let stored = values.chain(in_file).filter_map(|(name, value)| {
+        let rejection = rejected.get(name).map(|error| match error {
+            SettingError::Invalid { why, .. } => why.clone(),
+            other => other.to_string(),
+        });
+        Some(StoredSetting {
+            setting: security_setting(name)?,
+            value,
+            rejection,
+        })
+    });
+    config.enforce(&raw, &stored.collect::<Vec<_>>());
     MergedConfig {
         raw,
         config,

@@ -6,6 +6,8 @@ use crate::config::start::{Acls, Config, RawConfig, overlay};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// In place of the summary of a closed listener.
+const CLOSED: &str = "closed";
 const TLS: [(&str, &str); 2] = [("tls.cert_file", "tls.crt"), ("tls.key_file", "tls.key")];
 const SCRAM: (&str, &str) = ("auth.mechanisms", "SCRAM-SHA-512");
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
@@ -32,30 +34,20 @@ fn a_security_setting_that_a_broker_cannot_apply_still_refuses_clients_on_every_
         (
             &[][..],
             &[(MECHANISMS, "OAUTHBEARER")][..],
-            ", with OAUTHBEARER",
+            CLOSED,
             Acls::On,
         ),
-        (&[], &[(MECHANISMS, "PLAIN")], ", with PLAIN", Acls::On),
-        (&[], &[(MECHANISMS, "GSSAPI")], ", with GSSAPI", Acls::On),
+        (&[], &[(MECHANISMS, "PLAIN")], CLOSED, Acls::On),
+        (&[], &[(MECHANISMS, "GSSAPI")], CLOSED, Acls::On),
         (
             &[SCRAM],
             &[(MECHANISMS, "SCRAM-SHA-256,PLAIN")],
             ", with SCRAM-SHA-256 or PLAIN",
             Acls::On,
         ),
-        (&[], &[("logd.tls.mode", "on")], ", over TLS", Acls::Off),
-        (
-            &[],
-            &[("ssl.client.auth", "requested")],
-            ", with a certificate",
-            Acls::On,
-        ),
-        (
-            &TLS,
-            &[("ssl.client.auth", "required")],
-            ", over TLS, with a certificate",
-            Acls::On,
-        ),
+        (&[], &[("logd.tls.mode", "on")], CLOSED, Acls::Off),
+        (&[], &[("ssl.client.auth", "requested")], CLOSED, Acls::On),
+        (&TLS, &[("ssl.client.auth", "required")], CLOSED, Acls::On),
         // The other settings keep their effect.
         (
             &[],
@@ -67,13 +59,9 @@ fn a_security_setting_that_a_broker_cannot_apply_still_refuses_clients_on_every_
             ", with PLAIN or nothing",
             Acls::Log,
         ),
+        // The cluster has disabled this broker's last method.
+        (&[SCRAM], &[(MECHANISMS, "")], CLOSED, Acls::On),
         // A rejected value that admits more clients changes nothing.
-        (
-            &[SCRAM],
-            &[(MECHANISMS, "")],
-            ", with SCRAM-SHA-512",
-            Acls::On,
-        ),
         (&[], &[("logd.tls.mode", "optional")], "", Acls::Off),
         // The operator has relaxed the mode, and left the other value behind.
         (
@@ -91,7 +79,12 @@ fn a_security_setting_that_a_broker_cannot_apply_still_refuses_clients_on_every_
         assert_eq!(rejected.len(), 1, "{cluster:?}: {rejected:?}");
         assert_eq!(snapshot.config.auth.acls, acls, "{cluster:?}");
         let listeners = snapshot.config.listeners();
-        let summaries: Vec<_> = listeners.map(|l| l.terms.summary()).collect();
+        let summaries: Vec<_> = listeners
+            .map(|l| match l.terms.closed {
+                Some(_) => CLOSED.to_owned(),
+                None => l.terms.summary(),
+            })
+            .collect();
         assert_eq!(summaries, [summary; 3], "{cluster:?}");
     }
 }

@@ -38,13 +38,11 @@ impl ConfigSnapshot {
         );
         let effective = all.iter().chain(&one);
         let effective = effective.map(|(k, v)| (k.clone(), v.clone())).collect();
-        let mut merged = merge(config, &effective);
-        merged.fail_closed(&effective);
         let MergedConfig {
             mut raw,
             config: mut changed,
             rejected,
-        } = merged;
+        } = merge(config, &effective);
         raw.limits.max_connections = changed.limits.max_connections;
         changed.rpc.learner_bytes_per_second =
             throttled::limit(changed.rpc.learner_bytes_per_second, &overrides, node);
@@ -110,7 +108,7 @@ impl ConfigPublisher {
         for why in rejected {
             warn!(
                 why,
-                "a setting of the cluster is not possible on this broker and is left out here; the clients that it refuses are still refused"
+                "a setting of the cluster is not possible on this broker; unless it restricts access, it is left out here"
             );
         }
         before_publish(&snapshot);

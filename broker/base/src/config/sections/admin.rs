@@ -16,9 +16,9 @@ settings! {
     addr: String = "127.0.0.1:9644" => ();
 
     /// Serve health probes and metrics over HTTPS, with the certificate in tls.cert_file.
-    tls: bool = false;
+    tls: bool = false, security;
 
     /// File with the bearer token required for all routes except the probes (Authorization: Bearer
     /// TOKEN).
-    token_file: String = "" => (token_file: Option<PathBuf> = optional);
+    token_file: String = "", security => (token_file: Option<PathBuf> = optional);
 }

@@ -27,8 +27,8 @@ settings! {
     /// ignored.
     first_user_file: String = "" => ();
 
-    /// Require authentication on listeners that offer SASL or mTLS; false: unauthenticated clients
-    /// connect as User:ANONYMOUS.
+    /// Require authentication; false: unauthenticated clients connect as User:ANONYMOUS. The default
+    /// concerns only listeners that offer SASL or mTLS; an explicit true closes the others.
     required: bool = true, dynamic => ();
 
     /// ACL authorization. on: enforced; log: denials are logged but not enforced; off; auto: on if

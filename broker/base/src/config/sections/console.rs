@@ -10,17 +10,17 @@ settings! {
 
     /// Serve the web console on the admin port: true, false, or auto for a loopback port, except in
     /// some clusters that an earlier release created.
-    enable: String = "auto" => (enable: Option<bool> = enable);
+    enable: String = "auto", security => (enable: Option<bool> = enable);
 
     /// The path under which a reverse proxy publishes the admin port, such as /logd.
     path_prefix: String = "" => (path_prefix: String = path_prefix);
 
     /// Host names by which browsers reach the console over plain HTTP or through a proxy, besides
     /// localhost and IP addresses.
-    allowed_hosts: Vec<String> = vec![] => (allowed_hosts: Vec<String> = allowed_hosts);
+    allowed_hosts: Vec<String> = vec![], security => (allowed_hosts: Vec<String> = allowed_hosts);
 
     /// A reverse proxy terminates TLS, so the console accepts passwords over plain HTTP.
-    behind_tls_proxy: bool = false;
+    behind_tls_proxy: bool = false, security;
 
     /// URL of a schema registry with Confluent's REST API, with which the console decodes Avro,
     /// Protobuf and JSON Schema records; empty: none.

@@ -18,11 +18,11 @@ settings! {
     advertise: String = "" => ();
 
     /// Named listeners, which replace the single default listener.
-    listeners: Vec<RawListener> = vec![] => ();
+    listeners: Vec<RawListener> = vec![], security => ();
 
     /// Addresses and CIDR ranges of proxies, whose connections must begin with a PROXY protocol
     /// header. A listener's own list replaces it.
-    proxy_protocol_from: Vec<String> = vec![] => ();
+    proxy_protocol_from: Vec<String> = vec![], security => ();
 
     /// Connections per second that all Kafka listeners together accept; further ones wait. 0: no
     /// limit.

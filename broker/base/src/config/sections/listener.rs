@@ -79,6 +79,8 @@ pub struct ListenerSecurity {
     pub required: bool,
     /// The lifetime of a SASL session.
     pub session: Option<Duration>,
+    /// Why the listener refuses every client: the broker cannot enforce one of its security settings.
+    pub closed: Option<String>,
 }
 
 impl ListenerSecurity {
@@ -90,10 +92,14 @@ impl ListenerSecurity {
         cleartext_without_tls: false,
         required: false,
         session: None,
+        closed: None,
     };
 
     /// A suffix for messages, such as ", over TLS"; empty for an unsecured listener.
     pub fn summary(&self) -> String {
+        if let Some(reason) = &self.closed {
+            return format!(", closed: {reason}");
+        }
         let tls = match self.tls {
             TlsMode::Off => "",
             TlsMode::Optional => ", with TLS or without",

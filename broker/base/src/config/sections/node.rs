@@ -25,7 +25,7 @@ settings! {
 
     /// Allow listening beyond loopback without TLS and authentication: anyone who connects can
     /// read, write and delete everything.
-    insecure: bool = false;
+    insecure: bool = false, security;
 
     /// Time allowed for a graceful shutdown to complete in-flight requests.
     shutdown_timeout_ms: u64 = 30_000, range 0..=YEAR_MS => (shutdown_timeout: Duration = millis);

@@ -27,11 +27,11 @@ settings! {
     /// Mutual TLS (mTLS) on the inter-broker listener, for brokers and operators. on: required;
     /// optional: plaintext is also accepted; off; auto: on if a certificate and tls.ca_file are
     /// set. The flag overrides dynamic configuration.
-    tls: String = AUTO, dynamic => ();
+    tls: String = AUTO, dynamic, security => ();
 
     /// Subject alternative name patterns that identify a broker certificate: uri:logd://broker/*,
     /// or dns:*.kafka.internal, where * matches within one DNS label.
-    peers: Vec<String> = vec!["uri:logd://broker/*".into()] => (peers: Vec<String> = peers);
+    peers: Vec<String> = vec!["uri:logd://broker/*".into()], security => (peers: Vec<String> = peers);
 }
 
 fn advertise(text: &str) -> Result<Option<(String, u16)>, ConfigError> {

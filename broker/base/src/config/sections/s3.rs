@@ -18,14 +18,14 @@ settings! {
     listen: String = "" => ();
 
     /// File with the secret from which S3 access keys are derived; the same on all brokers.
-    key_file: String = "" => (key_file: Option<PathBuf> = optional);
+    key_file: String = "", security => (key_file: Option<PathBuf> = optional);
 
     /// Host names of the S3 endpoint. Clients may put a bucket before them: BUCKET.DOMAIN.
     domains: Vec<String> = vec![] => (domains: Vec<String> = domains);
 
     /// Origins whose web pages may send S3 requests, such as https://app.example.org; * for any,
     /// empty for none.
-    cors_origins: Vec<String> = vec![] => (cors_origins: Vec<String> = cors_origins);
+    cors_origins: Vec<String> = vec![], security => (cors_origins: Vec<String> = cors_origins);
 
     /// The data of a deleted or replaced object is kept this long, so that downloads can finish.
     garbage_delay_ms: u64 = 900_000, range 0..=YEAR_MS => (garbage_delay: Duration = millis);

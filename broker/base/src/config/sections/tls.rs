@@ -37,8 +37,8 @@ settings! {
     client_certificates: String = AUTO, alias "ssl.client.auth", dynamic;
 }
 
-/// Whether a port uses TLS.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Whether a port uses TLS, from the least strict to the strictest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TlsMode {
     Off,
     /// TLS and plaintext on the same port.
@@ -46,11 +46,33 @@ pub enum TlsMode {
     On,
 }
 
+impl TlsMode {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
+        match name {
+            "off" => Some(Self::Off),
+            "optional" => Some(Self::Optional),
+            "on" => Some(Self::On),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientCertificates {
     None,
     Requested,
     Required,
+}
+
+impl ClientCertificates {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
+        match name {
+            "none" => Some(Self::None),
+            "requested" => Some(Self::Requested),
+            "required" => Some(Self::Required),
+            _ => None,
+        }
+    }
 }
 
 /// The files that TLS takes, each in PEM or PKCS#12.

@@ -5,6 +5,7 @@ use super::kafka_names::{self, Meaning, SECTION};
 use super::lines::Lines;
 use super::origin::{LoadError, Origin};
 use super::resolve::Config;
+use super::security::NO_AUTH_METHOD;
 use super::services::is_about_a_service;
 use crate::config::error::ConfigError;
 use crate::config::raw::{RawConfig, SECTION_NAMES, SETTINGS};
@@ -47,6 +48,23 @@ impl LoadedConfig {
         self.inline.clone().apply(&mut config);
         config.admin.probes_only |= self.closes_admin_port && !config.admin.addr.ip().is_loopback();
         config.warnings.extend(self.warnings.iter().cloned());
+        // A file from `logd config print` names every setting, so an empty one in it has not gone missing.
+        let is_set = |key| self.origins.get(key).is_some_and(|o| *o != Origin::Default);
+        let is_in_file = |key| matches!(self.origins.get(key), Some(Origin::File(..)));
+        let names_no_method = ["auth.required", "auth.mechanisms", "tls.ca_file"]
+            .into_iter()
+            .all(is_in_file)
+            && self.raw.auth.mechanisms.is_empty()
+            && self.raw.tls.ca_file.is_empty();
+        if is_set("auth.required") && self.raw.auth.required {
+            config.requires_login = !names_no_method;
+            if names_no_method && !config.authenticates() {
+                let warning = format!(
+                    "`auth.required` is true, but all clients are accepted, because {NO_AUTH_METHOD}"
+                );
+                config.warnings.push(warning);
+            }
+        }
         Ok(config)
     }
 

@@ -4,7 +4,7 @@
 //! to do, and every value knows where it came from. Nothing else in the broker reads the environment.
 
 mod compat;
-mod fail_closed;
+mod enforcement;
 mod kafka_names;
 mod layers;
 mod lines;
@@ -38,12 +38,12 @@ pub use super::sections::{
     topics::TopicsConfig, zookeeper::ZooKeeperConfig,
 };
 pub use compat::is_kafka_variable;
-pub(crate) use fail_closed::FAIL_CLOSED_KEYS;
+pub use enforcement::{ClosedPort, NO_RPC_CERTIFICATES};
+pub(crate) use enforcement::{StoredSetting, weakens};
 pub use kafka_names::SECTION as KAFKA_NAMES;
 pub use layers::{LoadedConfig, OverlayError, Overrides, load, load_with_errors, overlay, texts};
 pub use logd_crypto::{Password, Secret};
 pub use mistakes::{Mistakes, mistakes};
 pub use origin::{LoadError, Origin};
 pub use ranges::range_of;
-pub use resolve::Config;
-pub use security::NO_AUTH_METHOD;
+pub use resolve::{Config, IneffectiveSetting};

@@ -56,10 +56,26 @@ pub struct Config {
     pub warnings: Vec<String>,
     /// Settings that are correct but may surprise; logged at startup.
     pub notes: Vec<String>,
+    pub ineffective_settings: Vec<IneffectiveSetting>,
+    /// The static configuration says `auth.required = true` itself, and does not merely leave the default.
+    pub requires_login: bool,
     /// The static configuration. Dynamic changes do not alter it.
     pub written: RawConfig,
     /// The cap on `limits.max_connections` that follows from the limit of open files.
     pub connections_room: usize,
+}
+
+/// A stored security setting that is not, or not everywhere, in force.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IneffectiveSetting {
+    /// The name in Kafka's APIs.
+    pub name: &'static str,
+    /// Names the setting and the cause.
+    pub message: String,
+    /// It does not fit the broker's other settings, and restricts a listener all the same.
+    pub is_forced: bool,
+    /// The own settings of every listener take precedence, so it changes nothing.
+    pub is_overridden_everywhere: bool,
 }
 
 /// The ports of a broker. Their addresses are looked up only at startup.
@@ -77,7 +93,7 @@ impl TryFrom<RawConfig> for Config {
 
     fn try_from(raw: RawConfig) -> Result<Self, ConfigError> {
         check_ranges(&raw)?;
-        let mut warnings = Vec::new();
+        let mut warnings = security::without_effect(&raw);
         let kafka = listeners::resolve(&raw, &mut warnings)?;
         let tls = security::rpc_tls(&raw)?;
         let rpc = rpc(&raw, socket_address("rpc.addr", &raw.rpc.addr)?, tls, false)?;
@@ -166,6 +182,8 @@ impl Config {
             log: LogConfig::resolve(&raw.log)?,
             warnings: Vec::new(),
             notes: Vec::new(),
+            ineffective_settings: Vec::new(),
+            requires_login: false,
             written: started.clone(),
             connections_room: usize::MAX,
         })
@@ -198,6 +216,7 @@ impl Config {
         next.first_users.clone_from(&self.first_users);
         next.warnings.clone_from(&self.warnings);
         next.notes.clone_from(&self.notes);
+        next.requires_login = self.requires_login;
         next.admin.probes_only = self.admin.probes_only;
         next.storage.open_segments_max = self.storage.open_segments_max;
         next.connections_room = self.connections_room;
@@ -219,9 +238,10 @@ impl Config {
         self.listeners().any(|l| l.terms.authenticates())
     }
 
-    /// Whether any client has to log in or is subject to ACLs, or could log in.
+    /// Whether any client has to log in, could log in, is subject to ACLs, or finds its port closed.
     pub fn is_secured(&self) -> bool {
-        self.authenticates() || self.auth.acls != Acls::Off
+        let is_restricted = |l: &ListenerConfig| l.terms.required || l.terms.closed.is_some();
+        self.authenticates() || self.auth.acls != Acls::Off || self.listeners().any(is_restricted)
     }
 
     /// The Kafka listeners, then those of ZooKeeper, S3 and the schema registry.

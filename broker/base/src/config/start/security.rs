@@ -13,8 +13,8 @@ use crate::config::setting::AUTO;
 use std::time::Duration;
 
 /// Why authentication cannot be required.
-pub const NO_AUTH_METHOD: &str = "no authentication method is enabled, so all clients are accepted: set auth.mechanisms, or TLS \
- with a tls.ca_file";
+pub const NO_AUTH_METHOD: &str =
+    "no authentication method is enabled: set auth.mechanisms, or TLS with a tls.ca_file";
 
 /// Some clients ask for a new login after 85 % of its time; less than this would be all that they do.
 const SESSION_MS_MIN: u64 = 10_000;
@@ -30,15 +30,11 @@ fn word<T: Copy>(key: &'static str, text: &str, known: &[(&str, T)]) -> Result<T
 
 /// `can`: the files for TLS are set, so `auto` means on.
 fn tls_mode(key: &'static str, text: &str, can: bool) -> Result<TlsMode, ConfigError> {
-    let modes = [
-        ("on", TlsMode::On),
-        ("optional", TlsMode::Optional),
-        ("off", TlsMode::Off),
-    ];
     match text {
         AUTO if can => Ok(TlsMode::On),
         AUTO => Ok(TlsMode::Off),
-        other => word(key, other, &modes),
+        other => TlsMode::from_name(other)
+            .ok_or_else(|| ConfigError::invalid(key, other, "on, optional, off")),
     }
 }
 
@@ -71,15 +67,13 @@ pub(super) fn of_listener(
     let client_certificates = match asked.as_str() {
         AUTO if may_ask => ClientCertificates::Requested,
         AUTO => ClientCertificates::None,
-        other => word(
-            "tls.client_certificates",
-            other,
-            &[
-                ("none", ClientCertificates::None),
-                ("requested", ClientCertificates::Requested),
-                ("required", ClientCertificates::Required),
-            ],
-        )?,
+        other => ClientCertificates::from_name(other).ok_or_else(|| {
+            ConfigError::invalid(
+                "tls.client_certificates",
+                other,
+                "none, requested, required",
+            )
+        })?,
     };
     refuse_if(
         client_certificates != ClientCertificates::None && !may_ask,
@@ -111,6 +105,7 @@ pub(super) fn of_listener(
         cleartext_without_tls: cleartext.unwrap_or(a.cleartext_without_tls),
         required: false,
         session: (session_ms > 0).then(|| Duration::from_millis(session_ms)),
+        closed: None,
     };
     terms.required = terms.authenticates() && requires_authentication(raw, own);
     let nobody = own.is_some_and(|l| l.required == Some(true)) && !terms.authenticates();
@@ -190,7 +185,7 @@ pub(super) fn plaintext_warning(name: &str, terms: &ListenerSecurity) -> Option<
 }
 
 /// Whether a listener is configured to require authentication.
-pub(super) fn requires_authentication(raw: &RawConfig, own: Option<&RawListener>) -> bool {
+fn requires_authentication(raw: &RawConfig, own: Option<&RawListener>) -> bool {
     own.and_then(|l| l.required).unwrap_or(raw.auth.required)
 }
 
@@ -224,6 +219,22 @@ pub(super) fn rpc_tls(raw: &RawConfig) -> Result<TlsMode, ConfigError> {
          tls.ca_file";
     refuse_if(tls != TlsMode::Off && !can, "rpc.tls", needs)?;
     Ok(tls)
+}
+
+/// Warns of static settings that only qualify client certificates, on a broker that verifies none.
+pub(super) fn without_effect(raw: &RawConfig) -> Vec<String> {
+    let defaults = RawConfig::default();
+    let mut listeners = raw.kafka.listeners.iter().map(Some).chain([None]);
+    let has_no_ca = listeners.all(|own| FileNames::of(raw, own).ca.is_empty());
+    let has_rules = raw.auth.certificate_rules != defaults.auth.certificate_rules;
+    let has_peers = raw.rpc.peers != defaults.rpc.peers;
+    let unused = [
+        ("auth.certificate_rules", has_rules && has_no_ca),
+        ("rpc.peers", has_peers && raw.tls.ca_file.is_empty()),
+    ];
+    let unused = unused.into_iter().filter(|(_, is_unused)| *is_unused);
+    let warning = |(key, _)| format!("`{key}` has no effect, because tls.ca_file is not set");
+    unused.map(warning).collect()
 }
 
 /// `authenticates`: whether any listener has an authentication method.

@@ -116,6 +116,19 @@ fn findings(
             Command::new("node describe").arg(first.node_id),
         );
     }
+    if !health.closed_ports.is_empty() {
+        add(
+            format!(
+                "Security settings have closed {}",
+                count(health.closed_ports.len(), "port")
+            ),
+            format!(
+                "Clients are refused there: {}.",
+                first_few(&health.closed_ports, ToString::to_string)
+            ),
+            Command::new("security check"),
+        );
+    }
     if health.metadata_leaderless {
         add(
             "There is no controller".into(),
@@ -241,6 +254,7 @@ mod tests {
         assert!(findings(&HealthResponse::default(), &[], &[]).is_empty());
         let health = HealthResponse {
             unreported_brokers: Vec::new(),
+            closed_ports: Vec::new(),
             healthy: false,
             under_replicated: partitions(7),
             leaderless: partitions(1),

@@ -208,6 +208,14 @@ impl Broker {
         command.output().expect("the broker's binary runs")
     }
 
+    /// Runs `logd config check` with the settings of this broker's next start.
+    pub fn config_check(&self) -> Output {
+        let mut command = self.command();
+        command.args(["config", "check"]);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.output().expect("the broker's binary runs")
+    }
+
     fn command(&self) -> Command {
         let at = [self.kafka, self.admin, self.rpc];
         command(at, &self.seeds, self.data.path(), &self.settings)

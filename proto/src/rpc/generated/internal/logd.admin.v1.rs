@@ -19,6 +19,8 @@ pub struct DescribeBrokerResponse {
     /// It does not serve clients yet.
     #[prost(bool, tag = "100")]
     pub starting: bool,
+    #[prost(message, repeated, tag = "101")]
+    pub closed_ports: ::prost::alloc::vec::Vec<ClosedPort>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HealthResponse {
@@ -48,6 +50,9 @@ pub struct HealthResponse {
     /// Live brokers that are starting or did not respond. They make the cluster unhealthy.
     #[prost(message, repeated, tag = "100")]
     pub unreported_brokers: ::prost::alloc::vec::Vec<UnreportedBroker>,
+    /// They make the cluster unhealthy too.
+    #[prost(message, repeated, tag = "101")]
+    pub closed_ports: ::prost::alloc::vec::Vec<ClosedPort>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListFailoversResponse {
@@ -71,6 +76,18 @@ pub struct FailedReplica {
     /// Whether it is such a leader. Absent from older brokers.
     #[prost(bool, optional, tag = "100")]
     pub stalled: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeSecurityRequest {
+    /// Only what the broker that is asked knows of itself.
+    #[prost(bool, tag = "1")]
+    pub here: bool,
+    /// With `here`: cluster-wide settings that a restore would add. `enforcement` then describes their effect.
+    #[prost(map = "string, string", tag = "100")]
+    pub added_settings: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeSecurityResponse {
@@ -100,6 +117,9 @@ pub struct BrokerSecurity {
     /// Absent from releases before 0.1.4.
     #[prost(message, optional, tag = "100")]
     pub certificates: ::core::option::Option<BrokerCertificates>,
+    /// Absent from releases before 0.1.5.
+    #[prost(message, optional, tag = "101")]
+    pub enforcement: ::core::option::Option<SecurityEnforcement>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnreportedBroker {
@@ -127,7 +147,7 @@ pub struct CertificateSet {
     pub trusted: ::prost::alloc::vec::Vec<Certificate>,
     #[prost(message, repeated, tag = "5")]
     pub revocation_lists: ::prost::alloc::vec::Vec<RevocationList>,
-    /// Why changed files are not in use.
+    /// Why changed files, or parts of a revocation list, are not in use.
     #[prost(string, repeated, tag = "6")]
     pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Those presented since the broker started, without brokers' and revoked ones.
@@ -173,6 +193,29 @@ pub struct ClientCertificate {
     pub connections: u32,
     #[prost(int64, tag = "3")]
     pub last_handshake_ms: i64,
+}
+/// Where a broker's dynamic security settings do not simply apply.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SecurityEnforcement {
+    #[prost(message, repeated, tag = "1")]
+    pub closed_ports: ::prost::alloc::vec::Vec<ClosedPort>,
+    /// Each names a stored setting, and says why it has no effect on some port.
+    #[prost(string, repeated, tag = "2")]
+    pub ineffective_settings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those of the request's `added_settings` that would make this broker less strict.
+    #[prost(string, repeated, tag = "3")]
+    pub weakening_settings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A port that refuses every client, because its broker cannot enforce a security setting there.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClosedPort {
+    #[prost(int32, tag = "1")]
+    pub node_id: i32,
+    /// A listener's name, or "rpc".
+    #[prost(string, tag = "2")]
+    pub port: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
 pub mod admin_client {
@@ -837,7 +880,7 @@ pub mod admin_client {
         /// How brokers are closed, who uses them, and whom they refused lately.
         pub async fn describe_security(
             &mut self,
-            request: impl tonic::IntoRequest<crate::rpc::admin::DescribeSecurityRequest>,
+            request: impl tonic::IntoRequest<super::DescribeSecurityRequest>,
         ) -> std::result::Result<
             tonic::Response<super::DescribeSecurityResponse>,
             tonic::Status,
@@ -1205,7 +1248,7 @@ pub mod admin_server {
         /// How brokers are closed, who uses them, and whom they refused lately.
         async fn describe_security(
             &self,
-            request: tonic::Request<crate::rpc::admin::DescribeSecurityRequest>,
+            request: tonic::Request<super::DescribeSecurityRequest>,
         ) -> std::result::Result<
             tonic::Response<super::DescribeSecurityResponse>,
             tonic::Status,
@@ -2423,9 +2466,8 @@ pub mod admin_server {
                     struct DescribeSecuritySvc<T: Admin>(pub Arc<T>);
                     impl<
                         T: Admin,
-                    > tonic::server::UnaryService<
-                        crate::rpc::admin::DescribeSecurityRequest,
-                    > for DescribeSecuritySvc<T> {
+                    > tonic::server::UnaryService<super::DescribeSecurityRequest>
+                    for DescribeSecuritySvc<T> {
                         type Response = super::DescribeSecurityResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -2433,9 +2475,7 @@ pub mod admin_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                crate::rpc::admin::DescribeSecurityRequest,
-                            >,
+                            request: tonic::Request<super::DescribeSecurityRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
