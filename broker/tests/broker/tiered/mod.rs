@@ -4,4 +4,5 @@ pub mod fixture;
 mod reads;
 mod recovery;
 mod restore;
+mod restored_security;
 mod retention;

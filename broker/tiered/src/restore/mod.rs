@@ -11,6 +11,7 @@ mod offsets;
 mod plan;
 mod points;
 mod replica;
+mod security;
 mod source;
 mod target;
 mod transfer;

@@ -1,6 +1,7 @@
 //! Decides what a restore brings, says what it does not, and records it in the metadata.
 
 use super::points::{CONCURRENT_LOOKUPS, Shortfall, choose_catalog, too_early};
+use super::security::review_settings;
 use super::source::{ClusterSearch, SourceCluster, cluster_topics, find_cluster, find_topic};
 use super::target::check_new_cluster;
 use crate::context::TieredContext;
@@ -242,7 +243,16 @@ impl Planner<'_> {
         if StoredKind::found_in(state).contains(&StoredKind::Schemas) {
             self.warn("schemas that were registered after the last upload of _schemas are lost; the registry skips their IDs, as `logctl schema status` shows".into());
         }
-        if !state.acls.is_empty() && context.settings.snapshot().config.auth.acls != Acls::On {
+        let mut backup = ClusterBackup::of(state);
+        let warnings = review_settings(context, &mut backup.settings).await?;
+        self.response.warnings.extend(warnings);
+        let (node, own) = (
+            context.cluster.node_id(),
+            context.cluster.view().settings.clone(),
+        );
+        if !state.acls.is_empty()
+            && context.settings.review(node, &own, &backup.settings).acls != Acls::On
+        {
             self.warn("the backup has ACLs, but this cluster does not enforce them: every client can read the restored records until auth.acls=on".into());
         }
         if let Some(replaced) = replaces.as_ref().filter(|_| has_file) {
@@ -270,7 +280,6 @@ impl Planner<'_> {
                 .await;
             recorded.map_err(|error| Status::unavailable(format!("the controller: {error}")))?;
         }
-        let mut backup = ClusterBackup::of(state);
         if replaces.is_some() && !has_file {
             backup.keep_access_of(&context.cluster.view());
         }
