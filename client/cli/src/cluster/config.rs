@@ -4,6 +4,7 @@
 //! such.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use logctl_common::args;
@@ -12,6 +13,13 @@ use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, count, or_dash};
 use logd_client_core::{BrokerSetting, SettingApplies, SettingSource};
 use serde::Serialize;
+use tokio::time::timeout;
+
+use crate::operator::Operator;
+use crate::security;
+
+/// The change is made by then, and may have locked this command out.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
@@ -127,7 +135,11 @@ impl Shown for AllChanged {
     }
 }
 
-pub(super) async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
+pub(super) async fn run(
+    context: &Context,
+    operator: &mut Operator,
+    action: Action,
+) -> Result<Exit, Failure> {
     match action {
         Action::Describe(whose) => describe(context, whose).await,
         Action::Set(set) => {
@@ -136,11 +148,11 @@ pub(super) async fn run(context: &Context, action: Action) -> Result<Exit, Failu
                 .into_iter()
                 .map(|(name, value)| (name, Some(value)))
                 .collect();
-            alter(context, set.whose, changes, set.dry_run).await
+            alter(context, operator, set.whose, changes, set.dry_run).await
         }
         Action::Unset(unset) => {
             let changes = unset.names.into_iter().map(|name| (name, None)).collect();
-            alter(context, unset.whose, changes, false).await
+            alter(context, operator, unset.whose, changes, false).await
         }
     }
 }
@@ -162,6 +174,7 @@ async fn describe(context: &Context, whose: Whose) -> Result<Exit, Failure> {
 
 async fn alter(
     context: &Context,
+    operator: &mut Operator,
     whose: Whose,
     changes: BTreeMap<String, Option<String>>,
     dry_run: bool,
@@ -176,6 +189,7 @@ async fn alter(
             .map_or_else(|| "all brokers".to_owned(), |id| format!("broker {id}")),
         count(changes.len() as u64, "setting"),
     );
+    let concerns_security = !dry_run && changes.keys().any(|name| is_security_setting(name));
     let changed = changes.into_iter().map(|(name, value)| Changed {
         name,
         value,
@@ -187,5 +201,42 @@ async fn alter(
         true => format!("{settings} of {of} could be changed; nothing was"),
         false => format!("{settings} of {of} changed, without a restart"),
     });
+    if concerns_security {
+        warn_of_exceptions(context, operator).await;
+    }
     Ok(Exit::Done)
+}
+
+/// Those that a listener can override, or a broker can be unable to enforce.
+fn is_security_setting(name: &str) -> bool {
+    let name = name.strip_prefix("logd.").unwrap_or(name);
+    [
+        "auth.",
+        "tls.",
+        "sasl.",
+        "ssl.",
+        "connections.max.reauth.ms",
+    ]
+    .iter()
+    .any(|prefix| name.starts_with(prefix))
+}
+
+/// Kafka's response cannot say that a change has no effect on some port. The admin API does, if this user can reach it.
+async fn warn_of_exceptions(context: &Context, operator: &mut Operator) {
+    let Ok(Ok(report)) = timeout(REPORT_TIMEOUT, security::describe(operator)).await else {
+        return context
+            .out
+            .note("`logctl security check` shows whether it is in force on every port");
+    };
+    for broker in report.brokers {
+        let enforcement = broker.enforcement.unwrap_or_default();
+        for closed in &enforcement.closed_ports {
+            context.out.warn(&closed.to_string());
+        }
+        for setting in &enforcement.ineffective_settings {
+            context
+                .out
+                .warn(&format!("broker {}: {setting}", broker.node_id));
+        }
+    }
 }

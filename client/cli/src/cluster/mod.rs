@@ -44,7 +44,7 @@ pub enum Action {
 pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
     let mut operator = Operator::new(context, rpc);
     match action {
-        Action::Config { action } => config::run(context, action).await,
+        Action::Config { action } => config::run(context, &mut operator, action).await,
         Action::Info => info::run(context, &mut operator).await,
         Action::Health(options) => health::run(context, &mut operator, options).await,
         Action::Quorum => quorum::run(context, &mut operator).await,

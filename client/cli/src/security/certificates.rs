@@ -1,5 +1,7 @@
 //! `logctl security certificates`: what each broker has loaded, whichever tool has made the files.
 
+use std::collections::BTreeSet;
+
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, or_dash};
@@ -75,6 +77,49 @@ pub fn certificate_problems(set: &api::CertificateSet) -> Vec<String> {
         .collect()
 }
 
+/// The revocation lists that `broker` lacks, or has in another version than some other broker.
+pub(super) fn revocation_differences(
+    broker: &api::BrokerSecurity,
+    all: &[api::BrokerSecurity],
+) -> BTreeSet<String> {
+    fn sets(broker: &api::BrokerSecurity) -> impl Iterator<Item = &api::CertificateSet> {
+        broker.certificates.iter().flat_map(|all| &all.sets)
+    }
+    fn lists(broker: &api::BrokerSecurity) -> impl Iterator<Item = &api::RevocationList> {
+        sets(broker).flat_map(|set| &set.revocation_lists)
+    }
+    let trusted: Vec<_> = sets(broker)
+        .flat_map(|set| &set.trusted)
+        .map(|ca| &ca.key_id)
+        .collect();
+    let mut differences = BTreeSet::new();
+    for other in all {
+        for list in lists(other) {
+            if lists(broker).any(|own| own.fingerprint == list.fingerprint) {
+                continue;
+            }
+            let copies = lists(other).filter(|copy| copy.fingerprint == list.fingerprint);
+            let mut signers = copies
+                .map(|copy| &copy.issuer_key_id)
+                .filter(|key| !key.is_empty())
+                .peekable();
+            // A list without a trusted signer may be that of an intermediate CA, and an older release reports no CAs.
+            let is_relevant = match signers.peek() {
+                _ if broker.certificates.is_none() => true,
+                None => !trusted.is_empty(),
+                Some(_) => signers.any(|key| trusted.contains(&key)),
+            };
+            let (issuer, node) = (&list.issuer, other.node_id);
+            differences.extend(is_relevant.then(|| match lists(broker).any(|own| own.issuer == *issuer) {
+                true => format!("its revocation list of {issuer} differs from that of broker {node}: give all brokers the newest"),
+                false if broker.certificates.is_none() => format!("its release lacks revocation, which broker {node} has: upgrade it"),
+                false => format!("it lacks the revocation list of {issuer}, which broker {node} has: name that file in tls.crl_file"),
+            }));
+        }
+    }
+    differences
+}
+
 fn rows(node: i32, set: &api::CertificateSet, with_clients: bool) -> Vec<Row> {
     let row = |role, certificate: &api::Certificate| Row {
         node,
@@ -120,6 +165,12 @@ pub(super) fn run(
             ));
             continue;
         };
+        let differences = revocation_differences(broker, &response.brokers);
+        problems.extend(
+            differences
+                .iter()
+                .map(|problem| format!("broker {node}: {problem}")),
+        );
         for set in &certificates.sets {
             all.extend(rows(node, set, with_clients));
             problems.extend(
@@ -142,4 +193,60 @@ pub(super) fn run(
         true => Exit::Done,
         false => Exit::CheckFailed,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each list is its signer's key and its fingerprint.
+    fn broker(node_id: i32, trusted: &str, lists: &[(&str, &str)]) -> api::BrokerSecurity {
+        let lists = lists
+            .iter()
+            .map(|(signer, fingerprint)| api::RevocationList {
+                issuer: format!("CN={signer}"),
+                issuer_key_id: (*signer).to_owned(),
+                fingerprint: (*fingerprint).to_owned(),
+                next_update_ms: None,
+            });
+        let set = api::CertificateSet {
+            trusted: vec![api::Certificate {
+                key_id: trusted.to_owned(),
+                ..Default::default()
+            }],
+            revocation_lists: lists.collect(),
+            ..Default::default()
+        };
+        api::BrokerSecurity {
+            node_id,
+            certificates: Some(api::BrokerCertificates { sets: vec![set] }),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn a_broker_needs_the_lists_that_others_have_for_its_cas() {
+        let differences = |own: api::BrokerSecurity, signer| {
+            let all = [broker(1, "a", &[(signer, "new")]), own];
+            Vec::from_iter(revocation_differences(&all[1], &all)).concat()
+        };
+        assert_eq!(differences(broker(2, "a", &[("a", "new")]), "a"), "");
+        assert_eq!(differences(broker(2, "b", &[]), "a"), "");
+        assert!(
+            differences(broker(2, "a", &[]), "a")
+                .contains("lacks the revocation list of CN=a, which broker 1")
+        );
+        assert!(
+            differences(broker(2, "a", &[("a", "old")]), "a")
+                .contains("differs from that of broker 1")
+        );
+        assert!(
+            differences(broker(2, "a", &[]), "").contains("lacks"),
+            "an intermediate CA's list"
+        );
+        assert!(
+            differences(api::BrokerSecurity::default(), "a").contains("lacks"),
+            "an older release"
+        );
+    }
 }

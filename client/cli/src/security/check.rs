@@ -15,7 +15,7 @@ use logd_client_core::error::{RequestError, TlsError};
 use logd_proto::rpc::internal::admin as api;
 use serde::Serialize;
 
-use super::certificates::certificate_problems;
+use super::certificates::{certificate_problems, revocation_differences};
 use super::probe;
 use crate::expiry::days_left;
 
@@ -152,16 +152,36 @@ pub(super) async fn run(
     let anonymous =
         anonymous.map_err(|error| Failure::usage(format!("invalid TLS configuration: {error}")))?;
     let mut ports = Vec::new();
-    for broker in told.brokers {
-        for port in broker.ports {
-            let mut wrong = open(&port, &broker.acls);
+    for broker in &told.brokers {
+        let enforcement = broker.enforcement.clone().unwrap_or_default();
+        for setting in &enforcement.ineffective_settings {
+            context
+                .out
+                .warn(&format!("broker {}: {setting}", broker.node_id));
+        }
+        for port in broker.ports.iter().cloned() {
+            let name = match port.name.is_empty() {
+                true => port.kind.clone(),
+                false => port.name.clone(),
+            };
+            let closure = enforcement
+                .closed_ports
+                .iter()
+                .find(|closed| closed.port == name);
+            let mut wrong = match closure {
+                Some(closed) => vec![format!("it refuses every client: {}", closed.reason)],
+                None => open(&port, &broker.acls),
+            };
+            if port.kind == "rpc" {
+                wrong.extend(revocation_differences(broker, &told.brokers));
+            }
             let sets = broker.certificates.iter().flat_map(|all| &all.sets);
             let own_sets = sets.filter(|set| match set.listener.as_str() {
                 "" => port.kind == "rpc",
                 listener => port.kind == "kafka" && port.name == listener,
             });
             wrong.extend(own_sets.flat_map(certificate_problems));
-            let reached = port.kind != "admin" || !is_local(&port.address);
+            let reached = closure.is_none() && (port.kind != "admin" || !is_local(&port.address));
             let (tls, anonymous) = match &listener_ca {
                 Some(own) if is_issued_by(context, own, &port).await => (Some(own), Some(own)),
                 _ => (tls, anonymous.as_ref()),
@@ -191,10 +211,7 @@ pub(super) async fn run(
             }
             ports.push(Port {
                 node: broker.node_id,
-                port: match port.name.is_empty() {
-                    true => port.kind,
-                    false => port.name,
-                },
+                port: name,
                 address: port.address,
                 tls: port.tls,
                 days_left: left,
