@@ -522,13 +522,21 @@ fn a_listeners_own_settings_take_precedence_and_the_overridden_setting_is_report
 }
 
 #[test]
-fn a_listener_that_only_inherits_its_methods_closes_when_they_are_lost() {
-    let file = "[[kafka.listeners]]\nname = 'sasl'\naddr = '127.0.0.1:9092'\ntls = 'off'";
-    let config = start(file, &BTreeMap::new()).unwrap();
-    let closed = running(&config, &for_all(&[("auth.required", "true")]))
-        .config
-        .closed_ports();
-    assert_eq!(closed[0].port, "sasl");
+fn a_listener_that_inherits_a_method_closes_when_that_is_lost() {
+    let required = for_all(&[("auth.required", "true")]);
+    for own in [
+        "",
+        "tls = 'off'",
+        "client_certificates = 'none'",
+        "mechanisms = []",
+    ] {
+        let file = format!("[[kafka.listeners]]\nname = 'one'\naddr = '127.0.0.1:9092'\n{own}");
+        for (broker, mut settings) in brokers() {
+            settings.remove("kafka.addr");
+            let enforced = running(&start(&file, &settings).unwrap(), &required).config;
+            assert!(nobody_is_anonymous(&enforced), "{own} on a broker {broker}");
+        }
+    }
 }
 
 #[test]
@@ -570,6 +578,23 @@ fn a_change_cannot_disable_a_stored_security_setting() {
         why.contains("plaintext clients cannot present a certificate"),
         "{why}"
     );
+}
+
+#[test]
+fn a_change_for_all_brokers_cannot_disable_the_setting_of_one() {
+    let config = start("", &[CERTIFICATE, CA].concat().into_iter().collect()).unwrap();
+    let mut before = ConfigOverrides::default();
+    before.set(
+        Some(2),
+        for_all(&[("tls.client_certificates", "required")])
+            .all
+            .clone(),
+    );
+    let mut after = before.clone();
+    after.set(None, for_all(&[("tls.mode", "optional")]).all.clone());
+    let named = after.all.keys().cloned().collect();
+    let why = check(&running(&config, &Arc::new(before)), None, &named, &after).unwrap_err();
+    assert!(why.to_string().contains("ssl.client.auth"), "{why}");
 }
 
 #[test]

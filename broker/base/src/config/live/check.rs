@@ -129,19 +129,22 @@ pub fn check(
     after: &ConfigOverrides,
 ) -> Result<BTreeMap<String, String>, SettingError> {
     let after = in_numbers(broker, named, after)?;
+    let merge_checked = |node| {
+        let [old, new] = [&*snapshot.overrides, &after].map(|overrides| {
+            let mut values = overrides.of(None);
+            values.extend(overrides.of(Some(node)));
+            values
+        });
+        let (before, merged) = (merge(&snapshot.config, &old), merge(&snapshot.config, &new));
+        check_security(named, (&before, &old), (&merged, &new)).map(|()| merged)
+    };
     // No broker has the number -1, so only what is set for all counts.
-    let node = broker.unwrap_or(-1);
-    let [old, new] = [&*snapshot.overrides, &after].map(|overrides| {
-        let mut values = overrides.of(None);
-        values.extend(overrides.of(Some(node)));
-        values
-    });
-    let mut merged = merge(&snapshot.config, &new);
-    check_security(
-        named,
-        (&merge(&snapshot.config, &old), &old),
-        (&merged, &new),
-    )?;
+    let mut merged = merge_checked(broker.unwrap_or(-1))?;
+    if broker.is_none() && named.iter().any(|name| restricts_access(name)) {
+        for &node in after.each.keys() {
+            merge_checked(node)?;
+        }
+    }
     let texts = texts(&merged.raw);
     let mut kept = BTreeMap::new();
     for (name, value) in after.of(broker) {

@@ -4,7 +4,7 @@
 //! precedence, and a rejected value that would admit more clients is left out. Each such case is reported.
 
 use super::resolve::{Config, IneffectiveSetting};
-use super::security::{NO_AUTH_METHOD, of_listener};
+use super::security::NO_AUTH_METHOD;
 use super::tls_files::FileNames;
 use crate::config::raw::RawConfig;
 use crate::config::sections::auth::{Acls, SaslMechanism};
@@ -135,7 +135,7 @@ impl Config {
         for (index, listener) in self.listeners().enumerate() {
             // The listeners of the services come last, and have no settings of their own.
             let own = applied.kafka.listeners.get(index);
-            let is_overridden = own.is_some_and(|own| overrides(applied, own, key));
+            let is_overridden = own.is_some_and(|own| overrides(own, key));
             is_overridden_everywhere &= is_overridden;
             if is_overridden && !is_in_force(key, stored.value, &listener.terms) {
                 overriding.push(listener.name.as_str());
@@ -181,7 +181,7 @@ impl Enforcer<'_> {
         has_access_keys: bool,
     ) -> Vec<String> {
         let before = policy.clone();
-        let applies = |key| own.is_none_or(|own| !overrides(self.applied, own, key));
+        let applies = |key| own.is_none_or(|own| !overrides(own, key));
         let mut causes = Vec::new();
         for stored in self.stored.iter().filter(|s| s.rejection.is_some()) {
             let earlier = policy.clone();
@@ -287,7 +287,7 @@ impl Enforcer<'_> {
 }
 
 /// Whether a listener's own settings take precedence over the setting with this key.
-fn overrides(raw: &RawConfig, own: &RawListener, key: &str) -> bool {
+fn overrides(own: &RawListener, key: &str) -> bool {
     match key {
         "tls.mode" => own.tls.is_some(),
         "tls.client_certificates" => {
@@ -295,20 +295,17 @@ fn overrides(raw: &RawConfig, own: &RawListener, key: &str) -> bool {
         }
         "auth.mechanisms" => own.mechanisms.is_some(),
         "auth.session_ms" => own.session_ms.is_some(),
-        "auth.required" => own.required.is_some() || opts_out_of_logins(raw, own),
+        "auth.required" => own.required.is_some() || opts_out_of_logins(own),
         _ => false,
     }
 }
 
-/// Whether a listener has no login method because of its own settings, and not because the broker lacks one.
-fn opts_out_of_logins(raw: &RawConfig, own: &RawListener) -> bool {
-    let authenticates = |own| of_listener(raw, own).is_ok_and(|policy| policy.authenticates());
+/// Whether a listener's own settings exclude both login methods. If it inherits one, its broker may have lost that.
+fn opts_out_of_logins(own: &RawListener) -> bool {
     let excludes_certificates = own.tls.as_deref() == Some("off")
         || own.client_certificates.as_deref() == Some("none")
         || own.ca_file.as_deref() == Some("");
-    let excludes_mechanisms = own.mechanisms.as_ref().is_some_and(Vec::is_empty);
-    !authenticates(Some(own))
-        && (excludes_certificates && excludes_mechanisms || authenticates(None))
+    excludes_certificates && own.mechanisms.as_ref().is_some_and(Vec::is_empty)
 }
 
 fn is_in_force(key: &str, value: &str, policy: &ListenerSecurity) -> bool {
