@@ -212,6 +212,7 @@ fn is_security_setting(name: &str) -> bool {
     let name = name.strip_prefix("logd.").unwrap_or(name);
     [
         "auth.",
+        "rpc.tls",
         "tls.",
         "sasl.",
         "ssl.",
