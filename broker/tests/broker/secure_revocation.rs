@@ -245,6 +245,28 @@ async fn a_delta_list_in_place_of_its_base_keeps_the_earlier_revocations_and_rai
     assert!(!is_admitted(&earlier, place[0]).await && !is_admitted(&later, place[0]).await);
 }
 
+#[tokio::test]
+async fn a_broker_does_not_start_with_a_delta_list_whose_saved_base_is_damaged() {
+    let (pki, place) = (Pki::new(), free_addresses());
+    let ann = user(&pki, &pki, "ann", 7);
+    let (base, delta) = (list(&pki, 2999, &[&[7]]), printable_list(&pki, 8, Some(1)));
+    replace(&pki.path("ca.crl"), &base);
+    let mut broker = Broker::spawn_with(place, "", &settings(&pki, "kafka-1"));
+    let copy = broker.data.path().join("revocation-lists");
+    until("the list is saved", || copy.exists());
+    broker.kill();
+
+    replace(&pki.path("ca.crl"), &delta);
+    replace(&copy, &base[..base.len() / 2]);
+    broker.respawn();
+    until("the broker exits", || !broker.is_running());
+    pki.until_said("add the base list to the file");
+
+    replace(&pki.path("ca.crl"), &(base + &delta));
+    broker.restart();
+    assert!(!is_admitted(&ann, place[0]).await && is_admitted(&pki.user(ADMIN), place[0]).await);
+}
+
 #[test]
 fn a_list_revokes_whatever_string_type_its_issuer_has() {
     let pki = Pki::new();

@@ -81,7 +81,7 @@ impl RevocationFile {
             .map_err(|why| TlsError::new(path, why))?;
         let parsed = Arc::new(lists);
         self.lists = match parsed.lacks_base() {
-            true => Arc::new(parsed.with_bases_from(&self.earlier_lists())),
+            true => Arc::new(parsed.with_bases_from(&*self.earlier_lists()?)),
             false => parsed.clone(),
         };
         (self.contents, self.parsed, self.is_saved) = (contents.into(), parsed, false);
@@ -89,12 +89,22 @@ impl RevocationFile {
     }
 
     /// The lists in force, or at the start those of the saved copy.
-    fn earlier_lists(&self) -> Arc<RevocationLists> {
+    fn earlier_lists(&self) -> Result<Arc<RevocationLists>, TlsError> {
         if !self.contents.is_empty() {
-            return self.lists.clone();
+            return Ok(self.lists.clone());
         }
-        let copy = read_file(&self.data_dir.join(SAVED_COPY)).unwrap_or_default();
-        Arc::new(RevocationLists::parse(&copy).unwrap_or_default())
+        let path = self.data_dir.join(SAVED_COPY);
+        let unusable = |why: &dyn std::fmt::Display| {
+            let remedy = "tls.crl_file has a delta list without its base, which only this copy may hold: add the base list to the file";
+            TlsError::new(&path, format!("{why}; {remedy}"))
+        };
+        match read_file(&path) {
+            Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(Arc::default()),
+            Err(why) => Err(unusable(&why)),
+            Ok(copy) => RevocationLists::parse(&copy)
+                .map(Arc::new)
+                .map_err(|why| unusable(&why)),
+        }
     }
 
     fn find_gaps(&mut self, trusted: &[CertificateDer<'_>]) {

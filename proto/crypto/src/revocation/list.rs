@@ -165,7 +165,7 @@ impl RevocationList {
             .is_ok_and(|(_, authority)| self.is_signed_by(&authority))
     }
 
-    /// Whether the list has the certificate's serial number or its key, whoever has issued it.
+    /// Whether the list has the certificate's serial number or its key. The issuer is not compared.
     pub(super) fn contains(&self, certificate: &X509Certificate<'_>) -> bool {
         self.serials.contains(&certificate.serial.to_bytes_be())
             || self
