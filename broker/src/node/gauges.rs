@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ClusterState, PlacementProblemKind};
 use crate::metrics;
-use crate::partition::{Pairing, Partition, Registry};
+use crate::partition::{Partition, Registry};
 use logd_kafka::api::Services;
 use logd_network::SharedLimits;
 use logd_storage::Disk;
@@ -19,12 +19,6 @@ fn lacks_replicas(cluster: &Cluster, view: &ClusterState, partition: &Partition)
     wanted
         .zip(claim)
         .is_some_and(|(wanted, claim)| !claim.is_kept_by(view, wanted))
-}
-
-fn is_unpaired(view: &ClusterState, partition: &Partition) -> bool {
-    let topic = view.topic_by_id(&partition.topic_id());
-    topic.is_some_and(|topic| view.permits_failover(topic, partition.index()))
-        && partition.pairing() != Pairing::Paired
 }
 
 /// Whether another broker leads the partition with a live majority. The replica's Raft state cannot
@@ -112,7 +106,7 @@ pub(super) fn sample(
             }
             now.single_copy += usize::from(cluster.failover.is_single_copy(&view, &partition));
             now.stalled += usize::from(partition.writer().is_stalled());
-            now.unpaired += usize::from(is_unpaired(&view, &partition));
+            now.unpaired += usize::from(cluster.failover.is_unpaired(&view, &partition));
             now.failed += usize::from(failed);
             now.producers += partition.producers();
             let local_bytes = partition.size_bytes();

@@ -124,7 +124,7 @@ declare_metrics! {
     CATCH_UP_REMAINING_BYTES: Gauge = "logd_partitions_catch_up_remaining_bytes";
     /// partitions with two replicas that this broker leads alone after a failover; their new records are on one disk
     PARTITIONS_SINGLE_COPY: Gauge = "logd_partitions_single_copy";
-    /// replicas on this broker that may continue alone, but could not yet: they have not been in sync since they were opened
+    /// replicas on this broker that may continue alone, but could not yet: they have not been in sync since they were opened, or their membership is changing
     PARTITIONS_UNPAIRED: Gauge = "logd_partitions_unpaired";
     /// partitions of the whole cluster that needlessly depend on one rack (racks), or of internal topics with too few replicas (internal); the repair is automatic or manual
     PARTITIONS_MISPLACED: Gauge = "logd_partitions_misplaced", labels ["problem", "repair"];

@@ -70,6 +70,13 @@ pub(super) fn partner(disk: DiskId, voter_sets: &[BTreeSet<DiskId>]) -> Option<D
     only_other.copied().filter(|_| is_essential)
 }
 
+/// Whether a replica could continue alone if the other failed now. A returning replica is paired before it is in every quorum.
+pub(super) fn is_ready(disk: DiskId, pairing: Pairing, voter_sets: &[BTreeSet<DiskId>]) -> bool {
+    let is_essential = voter_sets.iter().all(|voters| voters.contains(&disk));
+    let is_alone = voter_sets.iter().flatten().all(|voter| *voter == disk);
+    pairing == Pairing::Paired && is_essential && (is_alone || partner(disk, voter_sets).is_some())
+}
+
 pub(super) fn next_action(replica: &ReplicaState<'_>, cluster: &ClusterFacts<'_>) -> Action {
     if let Some(failover) = cluster.failover {
         if replica.last.0 < failover.term {
@@ -139,6 +146,17 @@ pub(super) fn is_granted(disk: DiskId, fence: &Fence, failover: &Failover) -> bo
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_returning_replica_is_not_ready_before_its_promotion_has_ended() {
+        let (alone, both) = (BTreeSet::from([1]), BTreeSet::from([1, 2]));
+        let ready =
+            |sets: &[BTreeSet<DiskId>]| [1, 2].map(|disk| is_ready(disk, Pairing::Paired, sets));
+        assert_eq!(ready(std::slice::from_ref(&alone)), [true, false]);
+        assert_eq!(ready(&[alone, both.clone()]), [true, false]);
+        assert_eq!(ready(std::slice::from_ref(&both)), [true, true]);
+        assert!(!is_ready(2, Pairing::Unpaired, &[both]));
+    }
 
     #[test]
     fn only_a_replica_in_every_quorum_has_a_partner() {

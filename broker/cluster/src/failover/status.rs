@@ -1,7 +1,7 @@
 //! Observes replicas for the failover rules, for other brokers and for operators.
 
 use super::host::{TwoReplicaFailover, has_controller};
-use super::rules::{Action, ClusterFacts, Obstacle, ReplicaState, next_action};
+use super::rules::{Action, ClusterFacts, Obstacle, ReplicaState, is_ready, next_action};
 use crate::metadata::machine::METADATA_TOPIC;
 use crate::metadata::state::{ClusterState, Topic};
 use logd_proto::Uuid;
@@ -104,6 +104,17 @@ impl TwoReplicaFailover {
             || state.topic_by_id(&topic).is_some_and(is_permitted))
             && partition.leadership().serving
             && partition.raft().is_alone()
+    }
+
+    /// Whether the topic lets this replica continue alone, but the replica could not do so yet.
+    pub fn is_unpaired(&self, state: &ClusterState, partition: &Partition) -> bool {
+        let topic = state.topic_by_id(&partition.topic_id());
+        topic.is_some_and(|topic| state.permits_failover(topic, partition.index()))
+            && !is_ready(
+                self.disk(),
+                partition.pairing(),
+                &partition.raft().electorates(),
+            )
     }
 
     /// `None` if there is nothing to report.
