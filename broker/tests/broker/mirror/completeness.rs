@@ -139,7 +139,11 @@ async fn commands_name_the_groups_and_topics_that_are_in_their_way() {
     until_kinds(&target, &[]).await;
     commit(&source, "g", 1).await;
     target
-        .until_link("the group", |link| !link.groups.is_empty())
+        .until_link("the group's offset is copied", |link| {
+            link.groups.iter().any(|group| {
+                group.behind_records == 0 && group.error.is_empty() && link.findings.is_empty()
+            })
+        })
         .await;
     target.change(Action::Pause, &["t"]).await;
     target
