@@ -133,7 +133,9 @@ pub(super) fn decide_from_identities(responses: &SeedResponses) -> Option<Bootst
         return Some(BootstrapDecision::Split(list.join(", ")));
     }
     // A broker from before a forced recovery cannot register others, so the latest generation comes first.
-    if let Some((address, _)) = members.min_by_key(|(_, seed)| Reverse(seed.lineage.generation)) {
+    // Nor can a seed that has no controller: in a new cluster it gets one only after all seeds have joined.
+    let rank = |seed: &SeedIdentity| Reverse((seed.lineage.generation, seed.metadata_led));
+    if let Some((address, _)) = members.min_by_key(|(_, seed)| rank(seed)) {
         return Some(BootstrapDecision::Join(address.clone()));
     }
     let silent = responses.iter().filter_map(|(address, response)| {

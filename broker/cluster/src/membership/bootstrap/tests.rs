@@ -459,3 +459,16 @@ fn a_cluster_that_anybody_knows_is_joined() {
         BootstrapDecision::Split(_)
     ));
 }
+
+#[test]
+fn a_broker_joins_through_a_seed_that_has_a_controller() {
+    let seed = |disk, metadata_led| {
+        member(disk, "c", 0).map(|seed| SeedIdentity {
+            metadata_led,
+            ..seed
+        })
+    };
+    let responses = at([("waiting:1", seed(2, false)), ("founder:1", seed(3, true))]);
+    let expected = BootstrapDecision::Join("founder:1".into());
+    assert_eq!(decide_from_identities(&responses), Some(expected));
+}
