@@ -1,6 +1,6 @@
 //! A group's members, and how far its leader has replicated to each.
 
-use super::flow_control::{FollowerEvent, FollowerState, FullDisks, RejectReason};
+use super::flow_control::{FollowerFlow, FullDisks, RejectReason};
 use super::sync_state::{FollowerSample, SyncState, SyncTracker};
 use super::transport::Transport;
 use super::types::{DiskId, TypeConfig};
@@ -90,26 +90,6 @@ impl Members {
     pub fn lag(&self, replica: DiskId) -> u64 {
         let matched = self.matched.get(&replica).copied().unwrap_or(0);
         self.last_index.saturating_sub(matched)
-    }
-}
-
-/// One follower's state, shared by the tasks that send to it. It ends with them.
-#[derive(Default)]
-pub(super) struct FollowerFlow {
-    state: Mutex<FollowerState>,
-    /// The part of a snapshot's files that was sent. The matched index does not show it.
-    pub file_bytes_sent: AtomicU64,
-}
-
-impl FollowerFlow {
-    pub fn state(&self) -> FollowerState {
-        *self.state.lock()
-    }
-
-    pub fn apply(&self, event: FollowerEvent) -> FollowerState {
-        let mut state = self.state.lock();
-        *state = state.after(event);
-        *state
     }
 }
 
@@ -256,11 +236,6 @@ impl ReplicationProgress {
                 followers[at].sync.disinherit();
             }
             let state = followers[at].sync.update(sample, now);
-            if state == SyncState::CaughtUp
-                && let Some(flow) = self.flow(disk)
-            {
-                flow.apply(FollowerEvent::NotBlocked);
-            }
             members.sync.insert(disk, state);
         }
         #[cfg(debug_assertions)]
@@ -304,10 +279,9 @@ impl ReplicationProgress {
 
     /// Whether the copy to a member waits for disk space.
     pub fn lacks_space(&self, disk: DiskId) -> bool {
-        self.is_full(disk)
-            || self
-                .flow(disk)
-                .is_some_and(|flow| flow.state() == FollowerState::OutOfSpace)
+        // A follower whose rejected entries were never committed may have nothing left to receive.
+        let was_rejected = self.flow(disk).is_some_and(|flow| flow.is_out_of_space());
+        self.is_full(disk) || was_rejected && !self.members().is_caught_up(disk)
     }
 
     pub(super) fn is_full(&self, disk: DiskId) -> bool {
@@ -318,7 +292,7 @@ impl ReplicationProgress {
 
     pub(super) fn on_rejected(&self, disk: DiskId, reason: RejectReason) {
         if let Some(flow) = self.flow(disk) {
-            flow.apply(FollowerEvent::Rejected(reason));
+            flow.on_rejected(reason);
         }
         if let (RejectReason::DiskFull, Some(full_disks)) = (reason, &self.full_disks) {
             full_disks.insert(disk);

@@ -1,8 +1,8 @@
 //! The leader's side of catch-up: it waits for the learner throttle, and for the receiver's credit.
 
 use super::receiver::CREDIT_WAIT;
-use crate::raft::flow_control::{FollowerEvent, RejectReason};
-use crate::raft::progress::{FollowerFlow, LearnerPurpose, Members, ReplicationProgress};
+use crate::raft::flow_control::{FollowerFlow, RejectReason};
+use crate::raft::progress::{LearnerPurpose, Members, ReplicationProgress};
 use crate::raft::throttle::Throttle;
 use crate::raft::transport::{CreditFuture, Transport};
 use crate::raft::types::{CallError, DiskId};
@@ -192,7 +192,7 @@ impl<'a> CatchUpSender<'a> {
                 ..CreditRequest::default()
             };
             let Some(response) = self.request(request) else {
-                flow.apply(FollowerEvent::NotBlocked);
+                flow.on_credit_request_accepted();
                 return Ok(CreditOutcome::Granted(UNLIMITED_CREDIT));
             };
             let response = response.await?;
@@ -201,7 +201,7 @@ impl<'a> CatchUpSender<'a> {
                 let has_reserve = response.has_reserve;
                 return Ok(CreditOutcome::NoSpace { has_reserve });
             }
-            flow.apply(FollowerEvent::NotBlocked);
+            flow.on_credit_request_accepted();
             match response.status() {
                 Status::Granted => self.credit_bytes = response.bytes.max(min_bytes),
                 Status::NotOpen => return Err(PacingError::NotOpen),

@@ -5,7 +5,7 @@
 use super::reject_reason::RejectReason;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::raft) enum FollowerState {
+pub(super) enum FollowerState {
     /// Records are sent at once.
     #[default]
     Replicating,
@@ -13,17 +13,17 @@ pub(in crate::raft) enum FollowerState {
     CatchingUp,
     /// The follower has rejected records. All need credit until its backlog is sent, even if it is in sync.
     Recovering,
-    /// As `Recovering`, but the follower lacks disk space. The leader retries less often, and the status reports it.
+    /// As `Recovering`, but the follower lacks disk space. The status reports it.
     OutOfSpace,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::raft) enum FollowerEvent {
+pub(super) enum FollowerEvent {
     /// Entries are about to be sent that may be a backlog. `is_full` is what [`super::FullDisks`] says.
     Backlog { is_in_sync: bool, is_full: bool },
     /// The follower has rejected an append, a chunk or a request for credit.
     Rejected(RejectReason),
-    /// The follower has accepted a request for credit, or lacks no committed entry.
+    /// The follower has accepted a request for credit.
     NotBlocked,
     /// The last entry of the backlog was sent with credit.
     BacklogSent,

@@ -4,12 +4,13 @@
 //! records while a majority would reject them, because they would block those entries.
 
 mod admission;
+mod follower_flow;
 mod follower_state;
 mod full_disks;
 mod reject_reason;
 
 pub(super) use admission::{Admission, DiskState, accepted_prefix, needs_space};
 pub use admission::{DiskSpace, SpaceProbe};
-pub(super) use follower_state::{FollowerEvent, FollowerState};
+pub(super) use follower_flow::{FollowerFlow, Pacing};
 pub(super) use full_disks::FullDisks;
 pub(super) use reject_reason::RejectReason;

@@ -3,7 +3,7 @@
 
 use super::peer::{Peer, Prepared, pacing_failed};
 use crate::raft::catch_up::{CatchUpSender, CreditOutcome, PacingError, UNLIMITED_CREDIT};
-use crate::raft::flow_control::{FollowerEvent, FollowerState, accepted_prefix, needs_space};
+use crate::raft::flow_control::{Pacing, accepted_prefix, needs_space};
 use crate::raft::pipeline::InFlightAppend;
 use crate::raft::sync_state::SyncState;
 use crate::raft::types::{AppendResult, TypeConfig};
@@ -111,14 +111,14 @@ where
             !self.has_sent
                 || last.index < commit_index(request)
                 || self.sender.is_some()
-                || self.peer.link.flow.state().needs_credit()
+                || self.peer.link.flow.needs_credit()
         })
     }
 
     async fn pace(&mut self, request: rpc::AppendRequest) -> RpcResult<Prepared> {
         let (peer, link) = (self.peer, &self.peer.link);
         let is_full = link.progress.is_full(link.to);
-        let was_rejected = is_full || link.flow.state().needs_credit();
+        let was_rejected = is_full || link.flow.needs_credit();
         let sender = self
             .sender
             .get_or_insert_with(|| CatchUpSender::new(link, term(&request)));
@@ -131,11 +131,8 @@ where
         }
         let members = link.progress.members();
         let is_in_sync = members.is_in_sync(link.to);
-        let state = link.flow.apply(FollowerEvent::Backlog {
-            is_in_sync,
-            is_full,
-        });
-        if state == FollowerState::Replicating {
+        let pacing = link.flow.on_backlog(is_in_sync, is_full);
+        if pacing == Pacing::AtOnce {
             if members.sync.get(&link.to) == Some(&SyncState::Lagging) {
                 sender.report_lag(members.applied);
             }
@@ -144,7 +141,10 @@ where
         }
         let bytes = payload_bytes(&request);
         sender.throttle(bytes as u64).await.map_err(pacing_failed)?;
-        if !state.needs_credit() && bytes <= SMALL_BACKLOG_BYTES && ends_backlog(&request) {
+        if pacing == Pacing::CreditForBacklog
+            && bytes <= SMALL_BACKLOG_BYTES
+            && ends_backlog(&request)
+        {
             sender.spend(bytes as u64);
             sender.return_credit();
             return Ok(Prepared::Whole(request));
@@ -175,7 +175,7 @@ where
                 sender.spend(payload_bytes(&request) as u64);
                 if final_bytes.is_some() && self.rest.is_none() {
                     sender.return_credit();
-                    self.peer.link.flow.apply(FollowerEvent::BacklogSent);
+                    self.peer.link.flow.on_backlog_sent();
                 }
             }
             // Control entries and markers go on, because they may free space.
