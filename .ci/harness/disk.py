@@ -35,6 +35,12 @@ class SmallDisk:
         with open(self.mountpoint / "somebody-elses-file", "wb") as f:
             os.posix_fallocate(f.fileno(), 0, max(1, int(self.free_mb() - leave_mb) << 20))
 
+    def fill_completely(self):
+        self.fill(leave_mb=2)
+        with open(self.mountpoint / "somebody-elses-file", "ab", buffering=0) as f, contextlib.suppress(OSError):
+            while True:
+                os.posix_fallocate(f.fileno(), os.fstat(f.fileno()).st_size, 1024)
+
     def give_back(self):
         (self.mountpoint / "somebody-elses-file").unlink()
 

@@ -36,6 +36,7 @@ mod seeds;
 mod services;
 mod shared_addresses;
 mod start;
+mod start_reserve;
 mod startup_topics;
 mod storage_monitor;
 mod storage_tasks;

@@ -50,6 +50,30 @@ def full_disk(options):
             broker.discard()
 
 
+def start_without_a_free_byte(options):
+    """After a clean stop and after a crash, the broker serves its records, and deleting a topic frees space."""
+    for crashes in (False, True):
+        with small_disk(options.scratch, 700) as disk:
+            broker = brokers.make(options, data=disk.mountpoint / "data", settings={"LOGD_STORAGE__WAL_BUDGET_BYTES": str(128 << 20)}).start()
+            try:
+                with Connection(broker.port) as c:
+                    assert c.create_topic("doomed") == 0
+                    for _ in range(40):
+                        until(DEADLINE, "a large batch is stored", lambda c=c: c.produce("doomed", batch([bytes(900_000)]))[0] == 0)
+                with Load(broker, ["kept"], 1, size=1000) as load:
+                    load.wait_for(100)
+                until(DEADLINE, "the broker keeps space for its next start", (disk.mountpoint / "data/start-reserve").exists)
+                broker.kill() if crashes else broker.stop()
+                disk.fill_completely()
+                broker.start()
+                load.check()
+                with Connection(broker.port) as c:
+                    assert c.delete_topic("doomed") == 0
+                until(DEADLINE, "the topic's space is free", lambda disk=disk: disk.free_mb() > 30)
+            finally:
+                broker.discard()
+
+
 def power_cut(options):
     """Three times the disk stops in the middle of the load, and comes back with what had been synced."""
     with small_disk(options.scratch, 1500) as disk:
@@ -206,11 +230,12 @@ def damaged_write_ahead_log(options):
 
 
 # Kafka ends itself when its disk is full, loses what it did not sync, and cuts damaged logs short: the reasons for this file.
-NOT_KAFKA = {full_disk, power_cut, damaged_partition_files, damaged_checkpoint, damaged_write_ahead_log}
+NOT_KAFKA = {full_disk, start_without_a_free_byte, power_cut, damaged_partition_files, damaged_checkpoint, damaged_write_ahead_log}
 CASES = {
     "a full disk": full_disk,
     "power lost under load": power_cut,
     "damaged segments and ledgers": damaged_partition_files,
+    "a start without a free byte": start_without_a_free_byte,
     "a damaged checkpoint": damaged_checkpoint,
     "a damaged write-ahead log": damaged_write_ahead_log,
 }

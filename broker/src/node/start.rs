@@ -10,6 +10,7 @@ use super::member::Member;
 use super::ports::Ports;
 use super::security_report::security_reporter;
 use super::services::OptionalServices;
+use super::start_reserve::StartReserve;
 use super::{
     Node, StartError, authentication, background, gauges, kafka, load_sampler, resources,
     shared_addresses, spawn_storage_tasks, startup_topics, wiring,
@@ -37,8 +38,13 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let declared = resources::load_resources(&config)?;
     let mut services = OptionalServices::new(&config)?;
     let (mut ports, rpc) = Ports::bind(&config, &mut services, &health, &mut tasks).await?;
+    StartReserve::of(&config).release_if_needed();
     let (disk, failed) = open_disk(&config, &health, &syncs).await?;
     ports.has_data_dir.send_replace(true);
+    tasks.spawn_once(
+        "start-reserve",
+        StartReserve::of(&config).allocate(disk.clone()),
+    );
     ports.restore_rpc_tls(&config, &disk).await?;
 
     // The cluster and the coordinators.

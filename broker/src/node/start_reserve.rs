@@ -1,0 +1,92 @@
+//! A file whose space lets a broker start on a file system that something else has filled.
+//!
+//! A start must be recorded durably before the broker votes or serves, and deleting a topic needs a checkpoint. Both write
+//! new files. `storage.reserve_bytes` cannot provide their space, because it only stops the broker's own records.
+
+use crate::config::start::Config;
+use logd_storage::Disk;
+use logd_storage::vfs::{RealFs, Vfs};
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+use tracing::{debug, warn};
+
+const FILE: &str = "start-reserve";
+
+/// Besides one WAL file, it holds this part of `storage.reserve_bytes`, within the bounds.
+const RESERVE_DIVISOR: u64 = 16;
+const BYTES_MIN: u64 = 1 << 20;
+const BYTES_MAX: u64 = 16 << 20;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub(super) struct StartReserve {
+    data_dir: PathBuf,
+    bytes: u64,
+    /// Below this much free space, allocating the file would make the broker reject records.
+    free_bytes_min: u64,
+}
+
+impl StartReserve {
+    pub fn of(config: &Config) -> Self {
+        let reserve_bytes = config.storage.reserve_bytes;
+        // Each start begins a new WAL file, and a crash may leave no spare one.
+        let small_files = (reserve_bytes / RESERVE_DIVISOR).clamp(BYTES_MIN, BYTES_MAX);
+        let bytes = small_files.saturating_add(config.storage.wal_file_bytes);
+        Self {
+            data_dir: config.node.data_dir.clone(),
+            bytes,
+            free_bytes_min: reserve_bytes.saturating_add(bytes.saturating_mul(2)),
+        }
+    }
+
+    /// Deletes the file if less space is free than it holds.
+    pub fn release_if_needed(&self) {
+        let is_full = RealFs
+            .free_space(&self.data_dir)
+            .is_ok_and(|(free, _)| free < self.bytes);
+        if is_full && fs::remove_file(self.data_dir.join(FILE)).is_ok() {
+            warn!(
+                file = FILE,
+                "the disk is full: releasing the space that was kept for this start"
+            );
+            // Some file systems reuse the blocks only after their journal has the deletion.
+            drop(RealFs.sync_dir(&self.data_dir));
+        }
+    }
+
+    /// Creates the file as soon as the disk has enough free space.
+    pub async fn allocate(self, disk: Disk) {
+        loop {
+            if disk.space().free_bytes >= self.free_bytes_min {
+                let reserve = self.clone();
+                match tokio::task::spawn_blocking(move || reserve.write()).await {
+                    Ok(Err(error)) if error.kind() == io::ErrorKind::StorageFull => {
+                        debug!(%error, "no space for the next start yet");
+                    }
+                    Ok(Err(error)) => {
+                        return warn!(%error, "cannot keep space for a start on a full disk");
+                    }
+                    Ok(Ok(())) | Err(_) => return,
+                }
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    fn write(&self) -> io::Result<()> {
+        let file = File::options()
+            .append(true)
+            .create(true)
+            .open(self.data_dir.join(FILE))?;
+        match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, self.bytes) {
+            Err(rustix::io::Errno::OPNOTSUPP) => {
+                let missing = self.bytes.saturating_sub(file.metadata()?.len());
+                io::copy(&mut io::Read::take(io::repeat(0), missing), &mut &file).map(drop)
+            }
+            outcome => Ok(outcome?),
+        }
+    }
+}
