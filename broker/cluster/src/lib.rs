@@ -78,6 +78,8 @@ pub use membership::context::{BrokerContext, BrokerSpec};
 pub use membership::discovery::ClusterStartError;
 pub use membership::file::{MembershipFile, MembershipFileError, PendingMetadataChange};
 pub use membership::lifecycle::BrokerLifecycle;
+pub use membership::seed_monitor::SeedMonitor;
+pub use membership::start_status::StartStatus;
 pub use metadata::access::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
 pub use metadata::command::{
     Addition, Alteration, BrokerAlteration, BrokerInfo, Command, ConfigChange, Duty, Forced,

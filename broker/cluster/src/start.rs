@@ -43,6 +43,7 @@ pub fn start_cluster<'a>(
             Some(membership) => rejoin(&spec, &context, membership).await?,
             None => discover(&spec, &context, discovery).await?,
         };
+        context.start_status.clear();
         let seeds_deadline = Instant::now() + JOINING_SEEDS_TIMEOUT;
         let metadata = Arc::new(open_metadata(&context, &mode).await?);
         let cluster = Arc::new(Cluster::new(metadata.clone(), &context));
@@ -61,6 +62,7 @@ pub fn start_cluster<'a>(
                 return Err(ProposeError::Stopped("the links to peers are gone".into()).into());
             }
         };
+        context.start_status.clear();
         metadata.set_node_id(node_id);
         // A new cluster serves no client before the features of its build are usable.
         if let Some(older) = mode.older_seeds() {

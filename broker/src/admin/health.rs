@@ -1,5 +1,6 @@
 //! The phase of the node, from starting to stopped. Only `node` writes it; probes read it.
 
+use crate::cluster::StartStatus;
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;
@@ -47,6 +48,7 @@ impl fmt::Display for Phase {
 pub struct Health {
     phase: Arc<Mutex<Phase>>,
     lagging_partitions: Arc<Mutex<Option<usize>>>,
+    start_status: StartStatus,
     born: Instant,
 }
 
@@ -55,6 +57,7 @@ impl Default for Health {
         Self {
             phase: Arc::new(Mutex::new(Phase::Starting)),
             lagging_partitions: Arc::default(),
+            start_status: StartStatus::default(),
             born: Instant::now(),
         }
     }
@@ -76,6 +79,10 @@ impl Health {
 
     pub fn set_lagging_partitions(&self, count: usize) {
         *self.lagging_partitions.lock() = Some(count);
+    }
+
+    pub fn start_status(&self) -> &StartStatus {
+        &self.start_status
     }
 
     pub fn uptime(&self) -> Duration {

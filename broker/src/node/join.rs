@@ -7,7 +7,7 @@ use super::vitals::vitals;
 use super::{StartError, background, dynamic_config, now_ms, seeds, wiring};
 use crate::cluster::{
     self, BrokerContext, BrokerIdentity, BrokerSpec, ClaimQueue, DataDir, FeatureLevel,
-    LeaderTable, PeerRequestRouter, SyncLatencies,
+    LeaderTable, PeerRequestRouter, SeedMonitor, StartStatus, SyncLatencies,
 };
 use crate::config::live::ConfigPublisher;
 use crate::config::start::{Config, TlsMode};
@@ -38,6 +38,7 @@ pub(super) async fn join_cluster(
     rpc: RpcPort,
     disk: Disk,
     syncs: Arc<SyncLatencies>,
+    start_status: StartStatus,
     tasks: &mut TaskSupervisor,
 ) -> Result<(Member, ConfigPublisher), StartError> {
     let environment = BrokerEnvironment {
@@ -49,6 +50,7 @@ pub(super) async fn join_cluster(
         syncs,
         connector: rpc.connector,
         clock: Arc::new(now_ms),
+        start_status,
     };
     let (joining, operator) = (JoiningBroker::new(config, environment), &ports.operator);
     let routes = joining.tunnels.add_to(rpc.routes, joining.server.clone());
@@ -83,11 +85,17 @@ pub(super) async fn join_cluster(
     operator
         .authorizer()
         .open(cluster.clone(), member.authorizer.clone(), settings.clone());
+    let seeds = SeedMonitor::new(config.node.seeds.clone());
+    tasks.spawn(
+        "seed-monitor",
+        &(seeds.clone(), cluster.clone()),
+        |(seeds, cluster)| seeds.run(cluster.metadata.clone(), cluster.peers.clone()),
+    );
     operator.open(
         cluster.clone(),
         member.registry.clone(),
         disk,
-        vitals(disk),
+        vitals(disk, seeds),
         settings.clone(),
     );
     tokio::select! {
@@ -108,6 +116,7 @@ pub struct BrokerEnvironment {
     pub syncs: Arc<SyncLatencies>,
     pub connector: Connector,
     pub clock: Clock,
+    pub start_status: StartStatus,
 }
 
 /// A broker that can answer its peers, and is not yet a member of their cluster.
@@ -176,6 +185,7 @@ impl JoiningBroker {
             peers,
             links,
             settings,
+            start_status: environment.start_status.clone(),
         };
         Self {
             server,

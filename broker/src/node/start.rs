@@ -48,7 +48,15 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     ports.restore_rpc_tls(&config, &disk).await?;
 
     // The cluster and the coordinators.
-    let joining = join_cluster(config, &ports, rpc, disk, syncs, &mut tasks);
+    let joining = join_cluster(
+        config,
+        &ports,
+        rpc,
+        disk,
+        syncs,
+        health.start_status().clone(),
+        &mut tasks,
+    );
     let (member, keeper) = Box::pin(joining).await?;
     authentication::create_first_users(&member.config.first_users, &member.cluster).await?;
     load_sampler::start(&member, &mut tasks);

@@ -21,6 +21,9 @@ const EXTEND_INTERVAL: Duration = Duration::from_secs(5);
 /// The time asked for. The manager's own limit counts if it ends later.
 const EXTENSION: Duration = Duration::from_secs(60);
 
+/// systemd drops a message of more than 4 KiB.
+const REASON_CHARS_MAX: usize = 900;
+
 /// This broker serves.
 pub fn ready() {
     notify("READY=1\nSTATUS=serves clients");
@@ -41,14 +44,25 @@ pub(super) async fn starting<T>(start: impl Future<Output = T>, health: &Health)
     loop {
         match tokio::time::timeout(EXTEND_INTERVAL, &mut start).await {
             Ok(started) => return started,
-            Err(_) => notify(&more_time(health.phase())),
+            Err(_) => notify(&more_time(
+                health.phase(),
+                health.start_status().waiting_for(),
+            )),
         }
     }
 }
 
-fn more_time(phase: Phase) -> String {
+fn more_time(phase: Phase, waiting_for: Option<String>) -> String {
+    let status = match waiting_for {
+        // The reason can quote a peer's error, and a line break would begin another assignment.
+        Some(reason) => {
+            let line = reason.replace(char::is_control, " ");
+            format!("{phase}: waiting for {line:.REASON_CHARS_MAX$}")
+        }
+        None => phase.to_string(),
+    };
     format!(
-        "EXTEND_TIMEOUT_USEC={}\nSTATUS={phase}",
+        "EXTEND_TIMEOUT_USEC={}\nSTATUS={status}",
         EXTENSION.as_micros()
     )
 }
@@ -81,8 +95,16 @@ mod tests {
             bytes: 5 << 20,
         };
         assert_eq!(
-            more_time(recovering),
+            more_time(recovering, None),
             "EXTEND_TIMEOUT_USEC=60000000\nSTATUS=recovering 3/9 partitions, 5 MiB replayed"
+        );
+    }
+
+    #[test]
+    fn a_waiting_broker_says_why_on_one_line() {
+        assert_eq!(
+            more_time(Phase::Starting, Some("b:9645 (refused\nREADY=1)".into())),
+            "EXTEND_TIMEOUT_USEC=60000000\nSTATUS=starting: waiting for b:9645 (refused READY=1)"
         );
     }
 

@@ -1,5 +1,6 @@
-//! What this broker knows of its machine, for operators: clock, disk, open files.
+//! What this broker knows of its machine, for operators: clock, disk, open files, seeds.
 
+use crate::cluster::SeedMonitor;
 use crate::metrics;
 use crate::operator::Vitals;
 use logd_proto::rpc::internal::admin as api;
@@ -7,7 +8,7 @@ use logd_storage::Disk;
 use std::sync::Arc;
 
 /// Looked up anew whenever somebody asks.
-pub(super) fn vitals(disk: &Disk) -> Vitals {
+pub(super) fn vitals(disk: &Disk, seeds: Arc<SeedMonitor>) -> Vitals {
     let disk = disk.clone();
     Vitals(Arc::new(move || {
         let space = disk.space();
@@ -19,6 +20,7 @@ pub(super) fn vitals(disk: &Disk) -> Vitals {
             open_files: metrics::open_fds(),
             open_files_max: metrics::max_fds(),
             tls_client: tls_client.unwrap_or_default(),
+            stale_seeds: seeds.stale_seeds(),
         }
     }))
 }

@@ -182,6 +182,7 @@ async fn come(
         peers,
         links,
         settings: ConfigPublisher::new(config).1,
+        start_status: Default::default(),
     };
     let spec = BrokerSpec {
         start,

@@ -79,7 +79,9 @@ fn a_start_that_takes_long_asks_for_more_time() {
     let mut broker = logd(folder.path(), &["--seed", &seed]);
     for _ in 0..2 {
         let asked = manager.hears();
-        assert_eq!(asked, "EXTEND_TIMEOUT_USEC=60000000\nSTATUS=starting");
+        let expected =
+            format!("EXTEND_TIMEOUT_USEC=60000000\nSTATUS=starting: waiting for {seed} (");
+        assert!(asked.starts_with(&expected), "{asked}");
     }
     terminate(&broker);
     broker.wait().expect("it ends");

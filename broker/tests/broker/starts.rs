@@ -350,3 +350,40 @@ async fn no_broker_of_a_new_cluster_serves_before_every_seed_has_registered() {
         assert_eq!(Vec::from_iter(sizes), [3; 3], "with a {third}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_seed_is_reported_once_its_broker_is_decommissioned() {
+    use logd_proto::rpc::internal::admin::admin_client::AdminClient;
+    let mut members = Broker::cluster(3).start().await;
+    let mut removed = members.remove(2);
+    let stale_seeds = async || {
+        let mut operator = AdminClient::connect(grpc::endpoint(members[0].rpc))
+            .await
+            .expect("a connection");
+        let described = operator.describe_broker(DescribeBrokerRequest {}).await;
+        described
+            .expect("a response")
+            .into_inner()
+            .vitals
+            .expect("vitals")
+            .stale_seeds
+    };
+    removed.kill();
+    assert_eq!(stale_seeds().await, [""; 0], "a member that is down");
+    let decommission = async || {
+        members[0]
+            .operator()
+            .await
+            .decommission(NodeRequest { node_id: 3 })
+            .await
+            .is_ok()
+    };
+    until_seen("the request is accepted", decommission, |accepted| {
+        *accepted
+    })
+    .await;
+    until_seen("it is reported", stale_seeds, |seeds| {
+        *seeds == [removed.rpc.to_string()]
+    })
+    .await;
+}

@@ -1,5 +1,6 @@
 //! The inputs of a broker's start.
 
+use super::start_status::StartStatus;
 use crate::data_dir::DataDir;
 use crate::identity::BrokerIdentity;
 use crate::leaders::table::LeaderTable;
@@ -39,4 +40,5 @@ pub struct BrokerContext {
     pub peers: Peers,
     pub links: Links,
     pub settings: DynamicConfig,
+    pub start_status: StartStatus,
 }

@@ -25,14 +25,11 @@ use logd_storage::{Log, LogOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tonic::Code;
 use tracing::info;
 
 pub(super) const SEED_POLL_INTERVAL: Duration = Duration::from_millis(300);
-
-/// How often a starting broker logs what it is waiting for.
-pub(super) const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a seed may take to answer.
 pub(super) const SEED_TIMEOUT: Duration = Duration::from_secs(2);
@@ -159,7 +156,6 @@ async fn poll_seeds(
         seeds: &advertised,
         witness: spec.witness,
     };
-    let mut logged_at = None;
     loop {
         let responses = identify_all(spec.seeds.clone(), context).await;
         // Publish our status before requesting the others': of two concurrent brokers, at least one sees the
@@ -200,7 +196,7 @@ async fn poll_seeds(
             },
             BootstrapDecision::Wait(why) => why,
         };
-        log_waiting(&mut logged_at, &why);
+        context.start_status.set_waiting(why);
         sleep(SEED_POLL_INTERVAL).await;
     }
 }
@@ -256,13 +252,6 @@ async fn request_status(address: &str, connector: &Connector) -> Result<Discover
 pub(super) fn open_log(context: &BrokerContext) -> Result<Log, ClusterStartError> {
     let log = context.disk.open_log(METADATA_LOG, LogOptions::default());
     log.map_err(|e| ClusterStartError::Log(e.to_string()))
-}
-
-pub(super) fn log_waiting(logged_at: &mut Option<Instant>, why: &str) {
-    if logged_at.is_none_or(|at| at.elapsed() >= WAIT_LOG_INTERVAL) {
-        info!("waiting for {why}");
-        *logged_at = Some(Instant::now());
-    }
 }
 
 pub(super) async fn identify_all(addresses: Vec<String>, context: &BrokerContext) -> SeedResponses {

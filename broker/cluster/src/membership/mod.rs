@@ -14,3 +14,5 @@ pub(super) mod file;
 pub(super) mod lifecycle;
 pub(super) mod registration;
 pub(super) mod rejoin;
+pub(super) mod seed_monitor;
+pub(super) mod start_status;

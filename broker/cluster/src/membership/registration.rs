@@ -2,10 +2,9 @@
 
 use super::cluster_id;
 use super::context::{BrokerContext, BrokerSpec};
-use super::discovery::{
-    ClusterStartError, SEED_POLL_INTERVAL, StartMode, WAIT_LOG_INTERVAL, log_waiting, open_log,
-};
+use super::discovery::{ClusterStartError, SEED_POLL_INTERVAL, StartMode, open_log};
 use super::file::MembershipFile;
+use super::start_status::WAIT_LOG_INTERVAL;
 use crate::command_error::CommandError;
 use crate::lineage::Lineage;
 use crate::metadata::command::{BrokerInfo, Command, Refusal, UNASSIGNED};
@@ -142,7 +141,6 @@ pub(crate) async fn register(
         rpc: spec.rpc_addr.clone(),
         features: context.identity.build(),
     };
-    let mut logged_at = None;
     let index = if let StartMode::Joined { index, .. } = *mode {
         index
     } else {
@@ -152,20 +150,18 @@ pub(crate) async fn register(
             match metadata.register(info.clone(), spec.witness).await {
                 Ok(registration) => break registration.index,
                 // Not final: the refusal may come from local metadata that is still being replayed.
-                Err(CommandError::Refused(Refusal::AboveLevel(why))) => log_waiting(
-                    &mut logged_at,
-                    &format!(
+                Err(CommandError::Refused(Refusal::AboveLevel(why))) => {
+                    context.start_status.set_waiting(format!(
                         "the feature level of witnesses, or a start without --witness ({why})"
-                    ),
-                ),
+                    ))
+                }
                 Err(CommandError::Refused(why)) => return Err(ClusterStartError::Refused(why)),
                 Err(CommandError::Unavailable(error @ ProposeError::Stopped(_))) => {
                     return Err(error.into());
                 }
-                Err(error) => log_waiting(
-                    &mut logged_at,
-                    &format!("a majority of the metadata quorum ({error})"),
-                ),
+                Err(error) => context
+                    .start_status
+                    .set_waiting(format!("a majority of the metadata quorum ({error})")),
             }
             connect_registered(metadata, context);
             sleep(SEED_POLL_INTERVAL).await;
@@ -184,10 +180,10 @@ pub(crate) async fn register(
             return Err(ProposeError::Stopped("the metadata Raft group has stopped".into()).into());
         }
         if changed.is_err() {
-            info!(
-                applied = state.applied,
-                index, "waiting for the metadata to be up to date"
-            );
+            let applied = state.applied;
+            context.start_status.set_waiting(format!(
+                "the metadata to be up to date (applied {applied} of {index} entries)"
+            ));
         }
     }
 }

@@ -9,8 +9,7 @@
 use super::bootstrap::{SeedIdentity, SeedResponses, responding};
 use super::context::{BrokerContext, BrokerSpec};
 use super::discovery::{
-    ClusterStartError, JoinFailure, SEED_POLL_INTERVAL, StartMode, identify_all, join, log_waiting,
-    open_log,
+    ClusterStartError, JoinFailure, SEED_POLL_INTERVAL, StartMode, identify_all, join, open_log,
 };
 use super::file::{MembershipFile, PendingMetadataChange};
 use crate::lineage::Lineage;
@@ -65,7 +64,6 @@ pub(crate) async fn rejoin(
         Some(PendingMetadataChange::Adoption) => discard_metadata(context, &mut membership).await?,
         None => {}
     }
-    let mut logged_at = None;
     loop {
         let responses = identify_all(addresses(spec, &membership), context).await;
         check_same_cluster(spec, context, &membership, &responses)?;
@@ -89,7 +87,7 @@ pub(crate) async fn rejoin(
             },
             RejoinDecision::Wait(why) => why,
         };
-        log_waiting(&mut logged_at, &why);
+        context.start_status.set_waiting(why);
         sleep(SEED_POLL_INTERVAL).await;
     }
 }

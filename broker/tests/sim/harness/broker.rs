@@ -216,6 +216,7 @@ impl Broker {
         (self.has_power, self.paused_until) = (true, 0);
         let clock = self.wall_clock.clone();
         let environment = BrokerEnvironment {
+            start_status: Default::default(),
             spec: BrokerSpec {
                 start: if bug == InjectedBug::WipedDisk {
                     self.pid

@@ -118,7 +118,30 @@ pub fn all(facts: &Facts) -> Vec<Finding> {
         }
         Err(_) => Finding::unknown(name, "the admin API is unreachable"),
     }));
+    all.extend(facts.cluster.as_ref().ok().and_then(stale_seeds));
     all
+}
+
+/// Only a new cluster needs all its seeds, so this is a warning, and absent otherwise.
+fn stale_seeds(cluster: &Cluster) -> Option<Finding> {
+    const ADVICE: &str = "remove it from node.seeds (--seed) in each broker's configuration, or no cluster could form after \
+         a total loss. The warning ends when those brokers restart";
+    let mut brokers: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for (broker, vitals) in vitals(cluster) {
+        for seed in &vitals.stale_seeds {
+            brokers.entry(seed).or_default().push(broker);
+        }
+    }
+    let found = brokers.iter().map(|(seed, brokers)| {
+        format!(
+            "{seed} is not a member, but a seed of brokers {}",
+            joined(brokers)
+        )
+    });
+    (!brokers.is_empty()).then(|| Finding {
+        state: State::Warn,
+        ..Finding::of("seeds", found.collect(), ADVICE, String::new())
+    })
 }
 
 /// No broker at an address, or a broker of the cluster that is dead.

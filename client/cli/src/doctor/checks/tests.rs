@@ -16,7 +16,7 @@ fn broker(node_id: i32) -> api::Broker {
             disk_total_bytes: 100 * GIB,
             open_files: Some(100),
             open_files_max: Some(100_000),
-            tls_client: String::new(),
+            ..api::Vitals::default()
         }),
         clock_ahead_ms: Some(0),
         ..api::Broker::default()
