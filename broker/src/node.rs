@@ -206,7 +206,7 @@ impl Node {
 
     async fn shutdown(mut self, deadline: Duration) {
         let begun = Instant::now();
-        self.cluster.peers.detector().set_stopping();
+        self.cluster.leadership.announce_shutdown();
         self.health.set(Phase::Draining);
         self.services.shutdown(deadline / 3).await;
         self.cluster.leadership.transfer_all(deadline / 3).await;

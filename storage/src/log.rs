@@ -370,6 +370,21 @@ impl Log {
         Ok(())
     }
 
+    /// Saves the current vote again, which changes nothing, and shows that the disk completes writes. Returns false, and
+    /// does not call `done`, if there is no vote.
+    ///
+    /// # Errors
+    /// As [`Log::save_vote`].
+    pub fn rewrite_vote(&self, done: Done) -> Result<bool, WriteError> {
+        let mut state = self.0.to_write()?;
+        let Some(vote) = state.vote.clone() else {
+            return Ok(false);
+        };
+        self.0
+            .submit(&mut state, Operation::Vote(vote), Vec::new(), done);
+        Ok(true)
+    }
+
     pub fn vote(&self) -> Option<Bytes> {
         self.0.state.lock().vote.clone()
     }

@@ -9,7 +9,8 @@ use super::balance::measure::LoadBalancer;
 use super::balance::policy::{BalancerStatus, Decision, Observation, Policy, RoundOutcome};
 use super::balance::reports::LoadPlanError;
 use super::command_error::CommandError;
-use super::leaders::policy::transfer::least_lagging_voter;
+use super::leaders::manager::LeadershipManager;
+use super::leaders::policy::transfer::TransferReason;
 use super::leaders::table::LeaderTable;
 use super::liveness::BrokerLiveness;
 use super::metadata::command::{BrokerInfo, Command, Duty, Refusal};
@@ -49,6 +50,7 @@ pub struct Controller {
     pub(super) metadata: Arc<MetadataClient>,
     pub(super) liveness: Arc<BrokerLiveness>,
     pub(super) balancer: Arc<LoadBalancer>,
+    pub(super) leadership: Arc<LeadershipManager>,
     pub(super) leaders: Arc<LeaderTable>,
     pub(super) detector: FailureDetector,
     pub(super) registry: Arc<Registry>,
@@ -109,7 +111,13 @@ impl Controller {
             Step::AddLearner(disk) => self.metadata.group.add_learner(disk).await,
             Step::SetVoters(voters) => self.metadata.group.set_voters(voters).await,
             Step::RemoveLearner(disk) => self.metadata.group.remove_learner(disk).await,
-            Step::HandOver(transferee) => self.metadata.group.hand_over(transferee).await,
+            Step::TransferLeadership(candidates) => {
+                let is_allowed = |disk| candidates.contains(&disk);
+                let transfer = self
+                    .leadership
+                    .transfer_controller(TransferReason::Reassignment, is_allowed);
+                transfer.await.map_err(Into::into)
+            }
         };
         match done {
             Ok(()) => info!(?step, "metadata quorum changed"),
@@ -376,7 +384,8 @@ fn next_quorum_step(
         .map(|b| b.replica)
         .collect_btree();
     let staying: BTreeSet<DiskId> = brokers.difference(&leaving).copied().collect_btree();
-    let transferee = least_lagging_voter(now, |disk| staying.contains(&disk) && alive(disk));
+    let candidates = now.voters.intersection(&staying).copied();
+    let candidates: Vec<DiskId> = candidates.filter(|disk| alive(*disk)).collect();
     let witnesses = view.brokers.values().filter(|b| view.is_witness(b.id));
     let witnesses = witnesses.map(|b| b.replica).collect();
     let voters = metadata_voters(now, &staying, &witnesses, me, alive);
@@ -386,9 +395,9 @@ fn next_quorum_step(
         .values()
         .filter(|b| staying.contains(&b.replica));
     let racks = racks.filter_map(|b| Some((b.replica, b.rack.as_deref()?)));
-    match transferee {
+    match candidates.is_empty() {
         _ if !now.joint.is_empty() => leave_joint(now, me),
-        Some(transferee) if leaving.contains(&me) => Some(Step::HandOver(transferee)),
+        false if leaving.contains(&me) => Some(Step::TransferLeadership(candidates)),
         _ => next_step(now, &voters, &learners)
             .or_else(|| spread_over_racks(now, &racks.collect(), &witnesses, me, alive)),
     }

@@ -123,6 +123,7 @@ impl Cluster {
             registry: registry.clone(),
             may_vote: Arc::new(move || stale_disk_check.is_done()),
             leaderless_reported: Notify::default(),
+            first_elections: Mutex::default(),
         });
         let load = Arc::new(LoadMonitor {
             metadata: metadata.clone(),
@@ -164,6 +165,7 @@ impl Cluster {
             metadata: metadata.clone(),
             liveness: liveness.clone(),
             balancer: balancer.clone(),
+            leadership: leadership.clone(),
             leaders: leaders.clone(),
             detector: detector.clone(),
             registry: registry.clone(),
@@ -388,19 +390,17 @@ impl Cluster {
         let leadership = self.leadership.clone();
         tasks.spawn_critical(
             "slow-disk",
-            monitor_slow_disk(
-                leadership.clone(),
-                self.registry.clone(),
-                syncs.clone(),
-                disk.clone(),
-            ),
+            monitor_slow_disk(leadership.clone(), syncs.clone(), disk.clone()),
         );
         let on_suspend = move || {
             let leadership = leadership.clone();
             tokio::spawn(async move {
-                leadership
-                    .transfer_controller(TransferReason::Degraded)
-                    .await
+                // Most brokers are not the controller.
+                drop(
+                    leadership
+                        .transfer_controller(TransferReason::StalledDisk, |_| true)
+                        .await,
+                );
             });
         };
         tasks.spawn_critical(

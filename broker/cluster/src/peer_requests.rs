@@ -293,6 +293,12 @@ impl PeerRequestHandler for PeerRequestRouter {
                 let refused = done.err().unwrap_or_default();
                 Body::HandedOver(rpc::HandedOver { refused })
             })),
+            Body::TransferProbe(request) => Some(Box::pin(async move {
+                Body::TransferProbeResponse(match cluster {
+                    Some(cluster) => cluster.leadership.handle_probe(request).await,
+                    None => rpc::TransferProbeResponse::default(),
+                })
+            })),
             Body::StandbyRequest(request) => {
                 let response = cluster.map(|cluster| cluster.leadership.describe_standby(&request));
                 let response = Body::StandbyResponse(response.unwrap_or_default());

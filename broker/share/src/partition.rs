@@ -19,7 +19,9 @@ use bytes::Bytes;
 use logd_base::config::start::ShareSettings;
 use logd_base::metrics::{self, DiscardedRecords, ShareEvent};
 use logd_proto::ErrorCode;
-use logd_replication::partition::{Partition, PendingDownload, ReadError, ReadyQueue, Subscribers};
+use logd_replication::partition::{
+    LeaderWait, Partition, PendingDownload, ReadError, ReadyQueue, Subscribers,
+};
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::ops::Range;
@@ -498,7 +500,9 @@ impl PartitionConsumer {
                 return Err(ShareError::NOT_LEADER);
             }
         }
-        let confirming = reader.check_epoch(partition.leader_epoch);
+        // The budget is the request's deadline.
+        let wait = LeaderWait::default();
+        let confirming = reader.check_epoch(partition.leader_epoch, &wait);
         if budget.await_read(confirming).await?.is_none() {
             return Ok(AcquireOutcome::Interrupted);
         }

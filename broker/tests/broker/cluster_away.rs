@@ -295,3 +295,34 @@ async fn topics_that_nobody_can_create_now_hold_up_a_request_once() {
     let codes: Vec<_> = codes.collect();
     assert_eq!(codes, [ErrorCode::CoordinatorNotAvailable.code(); 20]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_topic_is_never_listed_without_leaders() {
+    let members = Broker::cluster(3).start().await;
+    let mut socket = members[1].connect().await;
+    for (number, topic) in ["a", "b", "c", "d", "e", "f"].into_iter().enumerate() {
+        let named = message!(metadata_request::MetadataRequestTopic {
+            name: Some(topic.into())
+        });
+        let request = message!(MetadataRequest {
+            topics: (number % 2 == 0).then(|| vec![named]),
+            allow_auto_topic_creation: false
+        });
+        let first_listing = async {
+            loop {
+                let mut topics = ask(&mut socket, &request, 12).await.topics.into_iter();
+                if let Some(listed) =
+                    topics.find(|t| t.error_code == 0 && t.name.as_deref() == Some(topic))
+                {
+                    return listed;
+                }
+            }
+        };
+        let ((), listed) = tokio::join!(
+            members[0].create(topic, &[&[1, 2, 3], &[3, 1, 2]]),
+            first_listing
+        );
+        let leaders: Vec<i32> = listed.partitions.iter().map(|p| p.leader_id).collect();
+        assert!(!leaders.contains(&-1), "{topic}: {leaders:?}");
+    }
+}

@@ -156,12 +156,17 @@ async fn a_follower_serves_what_is_committed_and_judges_offsets_and_epochs_as_a_
     assert_eq!((records.error_code, records.log_start_offset), (0, 0));
     assert!(bytes(&records) > 0);
     let out_of_range = ErrorCode::OffsetOutOfRange.code();
-    for offset in [-1, 4] {
-        assert_eq!(
-            fetch_at(follower, rack, offset, -1).await.error_code,
-            out_of_range
-        );
-    }
+    assert_eq!(
+        fetch_at(follower, rack, -1, -1).await.error_code,
+        out_of_range
+    );
+    // The offset could be committed, and a consumer that takes this broker for the leader would reset its position.
+    let ahead = fetch_at(follower, rack, 4, -1).await;
+    assert_eq!(ahead.error_code, ErrorCode::NotLeaderOrFollower.code());
+    assert_eq!(
+        fetch_at(&members[0], rack, 4, -1).await.error_code,
+        out_of_range
+    );
     let later = fetch_at(follower, rack, 0, i32::MAX).await;
     assert_eq!(later.error_code, ErrorCode::UnknownLeaderEpoch.code());
     let earlier = fetch_at(follower, rack, 0, 0).await;

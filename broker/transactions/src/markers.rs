@@ -156,7 +156,11 @@ impl MarkerWriter {
                 .end_transaction(partition, marker, Some(leadership.epoch));
             return matches!(timeout(WRITE_TIMEOUT, written).await, Ok(Ok(())));
         }
-        match replica.writer().end_transaction(marker, Some(term)).await {
+        match replica
+            .writer()
+            .end_transaction(marker, Some(term), Arc::default())
+            .await
+        {
             Ok(()) => true,
             // The open transaction is a later one.
             Err(why @ AppendError::InvalidProducerEpoch { .. }) => {

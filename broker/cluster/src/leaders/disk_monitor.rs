@@ -7,10 +7,11 @@
 //! Such a broker also suspends its heartbeats, which starts the usual elections and failovers.
 
 use super::election::ElectionHost;
+use super::manager::LeadershipManager;
 use super::policy::stall::{DiskStall, STALL_CHECK_INTERVAL, has_healthy_majority};
 use super::policy::transfer::TransferReason;
+use super::transfer::CONCURRENT_TRANSFERS_MAX;
 use futures_util::StreamExt;
-use logd_replication::partition::Registry;
 use logd_storage::Disk;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -31,9 +32,6 @@ const WINDOW_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// How often leaderships are looked at while the disk is slow.
 const SLOW_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Each transfer waits for the writes in flight on the slow disk.
-const CONCURRENT_TRANSFERS_MAX: usize = 64;
 
 /// The last syncs of this broker's disk.
 #[derive(Debug, Default)]
@@ -81,12 +79,11 @@ impl SyncLatencies {
 
 /// Transfers this broker's leaderships while its disk is slow or full and another's is not.
 pub async fn monitor_slow_disk(
-    host: Arc<dyn ElectionHost>,
-    registry: Arc<Registry>,
+    leadership: Arc<LeadershipManager>,
     syncs: Arc<SyncLatencies>,
     disk: Disk,
 ) {
-    let (detector, mut slow) = (host.detector(), false);
+    let (detector, mut slow) = (&leadership.detector, false);
     loop {
         tokio::time::sleep(SLOW_CHECK_INTERVAL).await;
         let full = !disk.space().accepting;
@@ -102,21 +99,22 @@ pub async fn monitor_slow_disk(
             _ => {}
         }
         if slow {
-            let led: Vec<_> = registry
+            let led: Vec<_> = leadership
+                .registry
                 .all()
                 .into_iter()
                 .filter(|p| p.outlook().leads && !p.raft().is_alone())
                 .collect();
             futures_util::stream::iter(led)
                 .for_each_concurrent(CONCURRENT_TRANSFERS_MAX, |partition| {
-                    let order = host.preference(&partition);
+                    let leadership = &leadership;
                     async move {
                         // There may be no broker that can take over; the next round tries again.
-                        let _ = partition
-                            .transfer_leadership(&order, |disk| {
-                                TransferReason::Degraded.accepts(detector.health(disk))
-                            })
-                            .await;
+                        drop(
+                            leadership
+                                .transfer_partition(&partition, TransferReason::Degraded, |_| true)
+                                .await,
+                        );
                     }
                 })
                 .await;

@@ -359,6 +359,10 @@ impl ElectionTask {
                 preference: &self.host.preference(partition),
                 responses: &responses,
                 disk_is_stalled: &|disk| detector.disk_is_stalled(disk),
+                is_stopping: &|disk| match disk == self.host.disk() {
+                    true => detector.reports_stopping(),
+                    false => detector.health(disk).is_stopping,
+                },
             };
             if timer.should_campaign(&round, now) {
                 tokio::spawn(campaign(replica.clone(), permits.clone()));

@@ -1,6 +1,7 @@
 //! The state that this module's tasks share, and the lookup of a partition's leader.
 
 use super::election::ElectionHost;
+use super::policy::first_election::FirstElectionDeadlines;
 use super::table::{Claim, LeaderTable};
 use crate::liveness::BrokerLiveness;
 use crate::metadata_client::MetadataClient;
@@ -12,6 +13,7 @@ use logd_proto::rpc::v1 as rpc;
 use logd_replication::partition::{Partition, Registry};
 use logd_replication::peers::{FailureDetector, PeerStates, Peers};
 use logd_replication::raft::{CallError, DiskId};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::Notify;
@@ -34,6 +36,7 @@ pub struct LeadershipManager {
     pub(crate) may_vote: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Wakes the scan for leaderless partitions.
     pub(crate) leaderless_reported: Notify,
+    pub(crate) first_elections: Mutex<FirstElectionDeadlines>,
 }
 
 impl LeadershipManager {

@@ -6,21 +6,25 @@
 //! 2. [`election`] finds the leaderless replicas, and runs a pre-vote with all live peers.
 //! 3. [`policy`] ranks the candidates, and the best one starts a Raft election.
 //! 4. The winner announces itself ([`claims`]) to every broker's [`table`], which clients are told.
-//!    A client that asks earlier waits for that ([`election_wait`]).
+//!    A client that asks earlier waits for that ([`election_wait`], [`first_election`]).
 //!
-//! A live leader gives way on request or by plan ([`transfer`], [`preferred`]), when its disk is slow or hangs
-//! ([`disk_monitor`]), or when it commits nothing ([`stalled_writes`]). Those tasks observe and act; their
-//! decisions are in [`policy`].
+//! A live leader gives way on request or by plan ([`requested`], [`preferred`], [`shutdown`]), or when its disk is slow or
+//! hangs ([`disk_monitor`]). All of them use [`transfer`]. A leader that commits nothing resigns ([`stalled_writes`]).
+//! Those tasks observe and act; their decisions are in [`policy`].
 
 pub(super) mod claims;
 pub(super) mod commit_index;
 pub(super) mod disk_monitor;
 pub(super) mod election;
 mod election_wait;
+mod first_election;
 pub(super) mod manager;
 pub(super) mod policy;
 pub(super) mod preferred;
+mod probe;
 pub(super) mod relay;
+pub(super) mod requested;
+mod shutdown;
 pub(super) mod stalled_writes;
 pub(super) mod table;
 pub(super) mod transfer;

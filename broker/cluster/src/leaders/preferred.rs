@@ -72,7 +72,11 @@ impl LeadershipManager {
                     continue;
                 }
                 let (topic, partition) = (replica.topic(), replica.index());
-                match self.transfer_when_ready(&replica, transferee).await {
+                let is_preferred = |disk| disk == transferee;
+                match self
+                    .transfer_partition(&replica, TransferReason::PreferredLeader, is_preferred)
+                    .await
+                {
                     Ok(()) => info!(topic, partition, "led by its preferred leader again"),
                     Err(error) => debug!(topic, partition, %error, "leadership transfer failed"),
                 }

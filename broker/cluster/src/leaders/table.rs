@@ -184,6 +184,12 @@ impl LeaderTable {
         claims
     }
 
+    /// Whether each of a topic's first `count` partitions has had a leader.
+    pub fn has_all_claims(&self, topic: &Uuid, count: usize) -> bool {
+        let table = self.table.read();
+        table.claims.get(topic).map_or(0, BTreeMap::len) >= count
+    }
+
     /// Disks that are learners or out of sync in some partition. Only claims that are `is_live` count.
     pub fn catching_up(&self, is_live: impl Fn(&Uuid, i32) -> bool) -> BTreeSet<DiskId> {
         let table = self.table.read();

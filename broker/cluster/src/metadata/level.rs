@@ -19,7 +19,7 @@
 //! | 15 | logged expiration and compact state of producers; recorded losses of links and backups; S3 host names in use |
 //! | 16 | catch-up that its receiver paces; checks and repairs of replica placement; topics that a restore left behind; forgotten producers and the floor of producer IDs |
 //! | 17 | the topic settings of Kafka 3 (`topic_config::since`); `metadata.version` for Kafka's tools; a floor of producer IDs for each deleted topic's name; the schema registry; GSSAPI in dynamic configuration |
-//! | 18 | nothing yet: new stored records, commands and peer messages of 0.1.5 belong here |
+//! | 18 | the probe before a leadership transfer; heartbeats that report a shutdown |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -118,6 +118,9 @@ impl FeatureLevel {
 
     /// Builds below it neither serve, adopt nor back up the topic of the schema registry.
     pub const SCHEMA_REGISTRY: Self = Self(17);
+
+    /// Builds below it answer no probe before a leadership transfer, and grant no lease for a heartbeat that reports a shutdown.
+    pub const TRANSFER_PROBE: Self = Self(18);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);

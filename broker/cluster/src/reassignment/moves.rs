@@ -13,12 +13,11 @@ use super::voters::{Step, interim_targets, is_majority, partition_step, restore_
 use crate::failover::host::TwoReplicaFailover;
 use crate::leaders::claims::ClaimQueue;
 use crate::leaders::manager::LeadershipManager;
-use crate::leaders::policy::transfer::{drain_transferee, least_lagging_voter};
+use crate::leaders::policy::transfer::{TransferReason, drain_candidates};
 use crate::metadata::command::{Command, Duty, Move, TopicId};
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
 use futures_util::future::join_all;
-use logd_proto::Uuid;
 use logd_replication::partition::{Partition, Registry};
 use logd_replication::peers::{FailureDetector, PeerState};
 use logd_replication::raft::{DiskId, LearnerPurpose, Members, ProposeError};
@@ -26,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 /// Steps taken side by side: each is an entry in its group's log.
 const STEPS_AT_ONCE: usize = 64;
@@ -38,8 +37,6 @@ const STEP_DEADLINE: Duration = Duration::from_secs(8);
 /// do.
 const LOOK_SOON: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-
-type Key = (Uuid, i32);
 
 /// One group that this broker leads, and the next thing to do.
 struct Due {
@@ -94,12 +91,9 @@ impl ReassignmentTask {
     /// Runs until the metadata group is gone.
     pub async fn run(self) {
         let mut view = self.metadata.watch();
-        // Terms in which a hand-over has failed. Such a leader takes no proposals until somebody
-        // else leads.
-        let mut failed: BTreeMap<Key, i32> = BTreeMap::new();
         loop {
             let state = view.borrow_and_update().clone();
-            let busy = self.round(&state, &mut failed).await;
+            let busy = self.round(&state).await;
             let pause = if busy {
                 LOOK_SOON
             } else {
@@ -112,7 +106,7 @@ impl ReassignmentTask {
     }
 
     /// One step for every group that needs one; true if anything is under way.
-    async fn round(&self, state: &ClusterState, failed: &mut BTreeMap<Key, i32>) -> bool {
+    async fn round(&self, state: &ClusterState) -> bool {
         let peer_states = self.detector.states();
         let me = self.metadata.disk();
         let alive = |r: DiskId| r == me || peer_states.get(&r).is_some_and(PeerState::is_alive);
@@ -125,22 +119,8 @@ impl ReassignmentTask {
             let key = (partition.topic_id(), partition.index());
             let topic = state.topics.get(&key.0).filter(|_| leadership.serving);
             let Some((topic, target)) = topic.and_then(|t| Some((t, t.target(key.1)?))) else {
-                failed.remove(&key);
                 continue;
             };
-            if failed.get(&key) == Some(&leadership.epoch) {
-                // After a failed transfer, any live voter will do.
-                let transferee = least_lagging_voter(&partition.raft().members(), |disk| {
-                    disk != me && alive(disk)
-                });
-                steps.extend(
-                    transferee
-                        .map(Step::HandOver)
-                        .map(|step| Due { partition, step }),
-                );
-                continue;
-            }
-            failed.remove(&key);
             let Some(wanted) = wanted_disks(state, target) else {
                 continue;
             };
@@ -149,7 +129,8 @@ impl ReassignmentTask {
                 count_copies(totals, &partition, &now, target.iter().zip(&wanted), alive);
             }
             let node = self.metadata.node_id();
-            let drain = drain_transferee(state, node, &wanted, &now, alive).map(Step::HandOver);
+            let candidates = drain_candidates(state, node, &wanted, &now, alive);
+            let drain = (!candidates.is_empty()).then_some(Step::TransferLeadership(candidates));
             if is_there(&now, &wanted) {
                 if topic.moves.contains_key(&key.1) {
                     over.push(Move {
@@ -213,12 +194,12 @@ impl ReassignmentTask {
         steps.extend(slots.admitted());
         steps.truncate(STEPS_AT_ONCE);
         let busy = has_learners || !steps.is_empty() || !over.is_empty();
-        self.take(steps, failed).await;
+        self.take(steps).await;
         self.say_over(over).await;
         busy
     }
 
-    async fn take(&self, steps: Vec<Due>, failed: &mut BTreeMap<Key, i32>) {
+    async fn take(&self, steps: Vec<Due>) {
         let taken = steps.into_iter().map(|due| async move {
             let done = take(&self.leadership, &due).await;
             (due, done)
@@ -232,13 +213,6 @@ impl ReassignmentTask {
                 }
                 Err(error) => {
                     debug!(topic = name, partition = index, step = ?due.step, %error, "replica membership change postponed");
-                    let leadership = due.partition.leadership();
-                    if matches!(due.step, Step::HandOver(_))
-                        && due.partition.lease().is_transferring()
-                    {
-                        warn!(topic = name, partition = index, %error, "leadership transfer failed; trying the other replicas");
-                        failed.insert((topic, index), leadership.epoch);
-                    }
                 }
             }
             self.claims.push(topic, index);
@@ -264,8 +238,14 @@ async fn take(leadership: &LeadershipManager, due: &Due) -> Result<(), ProposeEr
             Step::AddLearner(disk) => partition.raft().add_learner(disk).await,
             Step::SetVoters(voters) => partition.set_voters(voters).await,
             Step::RemoveLearner(disk) => partition.raft().remove_learner(disk).await,
-            Step::HandOver(transferee) => {
-                leadership.transfer_when_ready(partition, transferee).await
+            Step::TransferLeadership(candidates) => {
+                let is_allowed = |disk| candidates.contains(&disk);
+                let transfer = leadership.transfer_partition(
+                    partition,
+                    TransferReason::Reassignment,
+                    is_allowed,
+                );
+                Ok(transfer.await?)
             }
         }
     };

@@ -16,8 +16,8 @@ pub enum Step {
     AddLearner(DiskId),
     SetVoters(BTreeSet<DiskId>),
     RemoveLearner(DiskId),
-    /// Another disk is to lead.
-    HandOver(DiskId),
+    /// One of these disks is to lead.
+    TransferLeadership(Vec<DiskId>),
 }
 
 /// What the group's leader should do next so that `voters` vote, `learners` follow, and nobody else is a member.
@@ -101,9 +101,10 @@ pub fn partition_step(
         return vote(now, voters, can_commit);
     }
     let can_lead = |r: &&DiskId| now.voters.contains(r) && there(r) && now.is_caught_up(**r);
-    match wanted.iter().find(can_lead) {
-        Some(transferee) => Some(Step::HandOver(*transferee)),
-        None => vote(now, voters.into_iter().chain([me]).collect(), can_commit),
+    let candidates: Vec<DiskId> = wanted.iter().filter(can_lead).copied().collect();
+    match candidates.is_empty() {
+        false => Some(Step::TransferLeadership(candidates)),
+        true => vote(now, voters.into_iter().chain([me]).collect(), can_commit),
     }
 }
 
@@ -358,8 +359,14 @@ mod tests {
     #[test]
     fn a_leader_that_leaves_hands_over_to_one_that_stays() {
         let now = members(&[1, 2, 3], &[4], &[(2, 1_000), (3, 1_000), (4, 1_000)]);
-        assert_eq!(step(&now, &[4, 3, 2], &[]), Some(Step::HandOver(3)));
-        assert_eq!(step(&now, &[4, 3, 2], &[3]), Some(Step::HandOver(2)));
+        assert_eq!(
+            step(&now, &[4, 3, 2], &[]),
+            Some(Step::TransferLeadership(vec![3, 2]))
+        );
+        assert_eq!(
+            step(&now, &[4, 3, 2], &[3]),
+            Some(Step::TransferLeadership(vec![2]))
+        );
         // The one that took over goes on.
         assert_eq!(
             partition_step(&now, &[4, 3, 2], 3, |_| true),
@@ -372,7 +379,10 @@ mod tests {
         let now = members(&[1], &[2], &[(2, 1_000)]);
         assert_eq!(step(&now, &[2], &[]), Some(Step::SetVoters(set(&[1, 2]))));
         let both = members(&[1, 2], &[], &[(2, 1_000)]);
-        assert_eq!(step(&both, &[2], &[]), Some(Step::HandOver(2)));
+        assert_eq!(
+            step(&both, &[2], &[]),
+            Some(Step::TransferLeadership(vec![2]))
+        );
         assert_eq!(step(&both, &[2], &[2]), None);
     }
 

@@ -238,10 +238,8 @@ impl ReplicaReconciler {
             }
             let detector = &self.detector;
             let handed = if partition.outlook().leads {
-                partition
-                    .transfer_leadership(&[], |disk| {
-                        TransferReason::CorruptReplica.accepts(detector.health(disk))
-                    })
+                self.leadership
+                    .transfer_partition(&partition, TransferReason::CorruptReplica, |_| true)
                     .await
             } else {
                 Ok(())

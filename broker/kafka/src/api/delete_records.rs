@@ -10,6 +10,7 @@ use logd_proto::messages::delete_records_response::{
 };
 use logd_proto::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use logd_proto::{ErrorCode, message};
+use logd_replication::partition::LeaderWait;
 use logd_replication::partition::MirrorPhase;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +33,7 @@ pub async fn delete(
 ) -> DeleteRecordsResponse {
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = Instant::now() + timeout.max(TIMEOUT_MIN);
+    let wait = LeaderWait::default();
     let mut resolver = TopicResolver::new(&services, &context, TopicAccess::DeleteRecords);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -42,7 +44,7 @@ pub async fn delete(
             .map(|requested| {
                 let index = requested.partition_index;
                 let topic = resolved.map_err(|code| reference.partition_error(&view, index, code));
-                delete_one(&services, topic, requested, deadline)
+                delete_one(&services, topic, requested, deadline, &wait)
             })
             .buffered(AT_ONCE);
         let partitions = each.collect().await;
@@ -59,8 +61,9 @@ async fn delete_one(
     topic: Result<&Topic, ErrorCode>,
     requested: DeleteRecordsPartition,
     deadline: Instant,
+    wait: &LeaderWait,
 ) -> DeleteRecordsPartitionResult {
-    let moved = async { move_start(services, topic?, &requested).await };
+    let moved = async { move_start(services, topic?, &requested, wait).await };
     let moved = match tokio::time::timeout_at(deadline, moved).await {
         Ok(moved) => moved,
         Err(_) => Err(ErrorCode::RequestTimedOut),
@@ -80,6 +83,7 @@ async fn move_start(
     services: &Services,
     topic: &Topic,
     requested: &DeleteRecordsPartition,
+    wait: &LeaderWait,
 ) -> Result<i64, ErrorCode> {
     let partition = services.partition_of(topic, requested.partition_index)?;
     // The records would never be mirrored again.
@@ -89,6 +93,6 @@ async fn move_start(
     ) {
         return Err(ErrorCode::PolicyViolation);
     }
-    let deleted = partition.delete_records(requested.offset).await;
+    let deleted = partition.delete_records(requested.offset, wait).await;
     deleted.map_err(|e| errors::delete_records(&e))
 }

@@ -99,7 +99,7 @@ api_table! {
 
     // Topics
     Metadata: Serial, Local, Unaudited => defer(metadata::answer(s, c, r));
-    DescribeTopicPartitions: Serial, Local, Unaudited => ready(topic_partitions::describe(&s, &c, &r));
+    DescribeTopicPartitions: Serial, Local, Unaudited => defer(topic_partitions::describe(s, c, r));
     CreateTopics: Serial, CatchUp(Create, &[Cluster, Topic]), Unaudited => defer(topics::create(s, c, r));
     DeleteTopics: Serial, CatchUp(Delete, &[Cluster, Topic]), InHandler => defer(topics::delete(s, c, r));
     CreatePartitions: Serial, CatchUp(Alter, &[Topic]), Unaudited => defer(partitions::create(s, c, r));

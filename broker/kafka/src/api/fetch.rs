@@ -191,8 +191,7 @@ fn respond(
         let (index, ends) = (partition.partition, &mut node_endpoints);
         // A hint without a leader crashes librdkafka if another partition of the response has one.
         partition.current_leader = services.redirect(context, named, index, ends);
-        // franz-go follows a hint only with this error. After the other it waits up to 5 s for new metadata.
-        if context.software.is_franz_go() && partition.current_leader.is_some() {
+        if context.quirks.ignores_hint_with_fenced_epoch && partition.current_leader.is_some() {
             partition.error = ErrorCode::NotLeaderOrFollower;
         }
     }

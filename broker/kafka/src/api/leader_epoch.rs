@@ -9,6 +9,7 @@ use logd_proto::messages::offset_for_leader_epoch_response::{
 };
 use logd_proto::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use logd_proto::{ErrorCode, message};
+use logd_replication::partition::LeaderWait;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -22,15 +23,18 @@ pub async fn answer(
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let mut resolver = TopicResolver::new(&services, &context, TopicAccess::OffsetForLeaderEpoch);
-    let deadline = Instant::now() + BUCKET_WAIT;
+    let (deadline, wait) = (Instant::now() + BUCKET_WAIT, LeaderWait::default());
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let view = services.cluster.view();
         let resolved = resolver.resolve(&view, TopicRef::Name(&topic.topic));
+        if let Ok(known) = resolved {
+            services.begin_confirmations(known, topic.partitions.iter().map(|p| p.partition));
+        }
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in &topic.partitions {
             let found = match resolved {
-                Ok(topic) => find(&services, topic, wanted, deadline).await,
+                Ok(topic) => find(&services, topic, wanted, deadline, &wait).await,
                 Err(code) => Err(code),
             };
             partitions.push(answered(wanted.partition, found));
@@ -49,11 +53,12 @@ async fn find(
     topic: &Topic,
     wanted: &OffsetForLeaderPartition,
     deadline: Instant,
+    wait: &LeaderWait,
 ) -> Result<(i32, i64), ErrorCode> {
     let partition = services.partition_of(topic, wanted.partition)?;
     let current = partition
         .reader()
-        .check_epoch(wanted.current_leader_epoch)
+        .check_epoch(wanted.current_leader_epoch, wait)
         .await;
     current.map_err(|error| errors::read(&error))?;
     let end = partition.reader().epoch_end(wanted.leader_epoch);

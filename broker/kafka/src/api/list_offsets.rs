@@ -11,7 +11,9 @@ use logd_proto::messages::list_offsets_response::{
 };
 use logd_proto::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use logd_proto::{ErrorCode, message};
-use logd_replication::partition::{LeaseSnapshot, Partition, ReadError, TimeOffset, TimeQuery};
+use logd_replication::partition::{
+    LeaderWait, LeaseSnapshot, Partition, ReadError, TimeOffset, TimeQuery,
+};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,9 +87,10 @@ pub async fn answer(
         }
     }
     // All at once: each may wait for a majority.
-    let checks = slow
-        .iter()
-        .map(|(_, partition, wanted)| check_led(partition, wanted.current_leader_epoch));
+    let leader_wait = LeaderWait::default();
+    let checks = slow.iter().map(|(_, partition, wanted)| {
+        check_led(partition, wanted.current_leader_epoch, &leader_wait)
+    });
     let led = join_all(checks.collect::<Vec<_>>()).await;
     // KIP-1075: the client's timeout, if it sends one.
     let wait = match u64::try_from(request.timeout_ms) {
@@ -213,8 +216,8 @@ fn respond(
 }
 
 /// Checks that this broker leads the partition in the epoch that the client knows.
-async fn check_led(partition: &Partition, epoch: i32) -> Result<(), ErrorCode> {
-    match partition.reader().check_epoch(epoch).await {
+async fn check_led(partition: &Partition, epoch: i32, wait: &LeaderWait) -> Result<(), ErrorCode> {
+    match partition.reader().check_epoch(epoch, wait).await {
         Ok(()) => Ok(()),
         // A new leader that does not know yet what is committed: the client asks it again.
         Err(ReadError::NotLeader { .. }) if partition.outlook().leads => {

@@ -3,7 +3,8 @@
 
 use super::leader_probe::probe_leaders;
 use super::leaders::LeaderLookup;
-use super::{ClientSoftware, Context, Services, errors, operations};
+use super::{Context, Services, errors, operations};
+use futures_util::future::join;
 use logd_base::access::{Operation, Resource};
 use logd_cluster::{Claim, ClusterState, CreateTopicError, NewTopic, Topic};
 use logd_proto::collect::CollectBTree;
@@ -48,17 +49,35 @@ pub async fn answer(
     };
     let requested = LazyLock::new(|| requested_topic_ids(&services, &context, &request));
     let cluster = &services.cluster;
-    if context.software == ClientSoftware::Librdkafka && cluster.view().brokers.len() > 1 {
+    let initial = cluster.view();
+    if context.quirks.backs_off_after_stale_leader && initial.brokers.len() > 1 {
         Box::pin(probe_leaders(cluster, &requested)).await;
     }
-    let topic_ids = || requested.to_vec();
-    cluster.leadership.wait_for_elections(topic_ids).await;
+    let new = match all {
+        true => new_topics(&services, &context, initial.topics.values()),
+        false => new_topics(
+            &services,
+            &context,
+            named_topics(&initial, &context, &request),
+        ),
+    };
+    // Side by side, so that the two waits do not add up.
+    let elections = cluster.leadership.wait_for_elections(|| requested.to_vec());
+    join(
+        elections,
+        cluster.leadership.wait_for_first_leaders(&initial, new),
+    )
+    .await;
+    // A topic that has appeared since the request's start was not waited for, and need not be known yet.
+    let is_hidden = |topic: &Topic| {
+        initial.topic_by_id(&topic.id).is_none() && cluster.leadership.lacks_first_leader(topic)
+    };
     let (mut topics, mut missing) = (Vec::new(), Vec::new());
     let lookup = LeaderLookup::new(&services);
     if all {
         let shown = lookup.view.topics.values().filter(|t| {
             let topic = Resource::topic(&t.name);
-            services.may_see(&context, Operation::Describe, topic)
+            !is_hidden(t) && services.may_see(&context, Operation::Describe, topic)
         });
         topics.extend(shown.map(|t| describe(&lookup, t)));
     } else {
@@ -67,7 +86,8 @@ pub async fn answer(
             let named = Named::by(wanted, context.version);
             // Once each, however often it is asked for.
             if answered.insert(named.clone()) {
-                match one(&lookup, &context, named, request.allow_auto_topic_creation) {
+                let allow_create = request.allow_auto_topic_creation;
+                match one(&lookup, &context, named, allow_create, is_hidden) {
                     Found::Answer(topic) => topics.push(topic),
                     Found::Missing(name) => missing.push(name),
                 }
@@ -75,7 +95,7 @@ pub async fn answer(
         }
     }
     let mut away = lookup.unreachable;
-    if context.software == ClientSoftware::Librdkafka && !all && !away.is_empty() {
+    if context.quirks.detaches_from_unlisted_leader && !all && !away.is_empty() {
         let liveness = &services.cluster.liveness;
         let lost = liveness.recently_disconnected(LOST_BROKER_LISTED_FOR);
         away.retain(|node| !(lost.contains(node) && has_replica(&topics, *node)));
@@ -121,19 +141,39 @@ pub async fn answer(
     })
 }
 
-/// The topics that the request names and may describe. A request for all topics names none, so listings never wait.
+fn named_topics<'a>(
+    view: &'a ClusterState,
+    context: &Context,
+    request: &MetadataRequest,
+) -> impl Iterator<Item = &'a Arc<Topic>> {
+    let topics = request.topics.iter().flatten();
+    topics.filter_map(|topic| match Named::by(topic, context.version) {
+        Named::Id(id) => view.topic_by_id(&id),
+        Named::Name(name) => view.topic(&name),
+        Named::Badly(..) => None,
+    })
+}
+
+/// Those of `topics` that lack a first leader, and that the client may describe.
+pub(super) fn new_topics<'a>(
+    services: &Services,
+    context: &Context,
+    topics: impl Iterator<Item = &'a Arc<Topic>>,
+) -> Vec<&'a Topic> {
+    let new = topics.filter(|t| services.cluster.leadership.lacks_first_leader(t));
+    let permitted =
+        new.filter(|t| services.may_see(context, Operation::Describe, Resource::topic(&t.name)));
+    permitted.map(|topic| &**topic).collect()
+}
+
+/// The topics that the request names and may describe. A request for all topics names none, so it waits for no failover.
 fn requested_topic_ids(
     services: &Services,
     context: &Context,
     request: &MetadataRequest,
 ) -> Vec<Uuid> {
     let view = services.cluster.view();
-    let topics = request.topics.iter().flatten();
-    let topics = topics.filter_map(|topic| match Named::by(topic, context.version) {
-        Named::Id(id) => view.topic_by_id(&id),
-        Named::Name(name) => view.topic(&name),
-        Named::Badly(..) => None,
-    });
+    let topics = named_topics(&view, context, request);
     let permitted =
         topics.filter(|t| services.may_see(context, Operation::Describe, Resource::topic(&t.name)));
     let ids: BTreeSet<Uuid> = permitted.map(|topic| topic.id).collect_btree();
@@ -235,7 +275,13 @@ enum Found {
     Missing(StrBytes),
 }
 
-fn one(lookup: &LeaderLookup<'_>, context: &Context, named: Named, allow_create: bool) -> Found {
+fn one(
+    lookup: &LeaderLookup<'_>,
+    context: &Context,
+    named: Named,
+    allow_create: bool,
+    is_hidden: impl Fn(&Topic) -> bool,
+) -> Found {
     let services = lookup.services;
     let name = match named {
         Named::Id(id) => return Found::Answer(by_id(lookup, context, id)),
@@ -249,7 +295,10 @@ fn one(lookup: &LeaderLookup<'_>, context: &Context, named: Named, allow_create:
         return refused(name, ErrorCode::TopicAuthorizationFailed);
     }
     if let Some(topic) = lookup.view.topic(&name) {
-        return Found::Answer(describe(lookup, topic));
+        return match is_hidden(topic) {
+            true => refused(name, ErrorCode::UnknownTopicOrPartition),
+            false => Found::Answer(describe(lookup, topic)),
+        };
     }
     let auto_create = allow_create && services.settings.snapshot().config.topics.auto_create;
     if !auto_create {
@@ -293,7 +342,20 @@ async fn create(
             .create_topics_within(&admit, wanted, false, SERVE_DEADLINE);
     // While nobody leads the metadata, this takes longer than any client waits.
     let created = tokio::time::timeout(AUTO_CREATE_DEADLINE, creating).await;
-    let mut created = created.unwrap_or_default().into_iter();
+    let created = created.unwrap_or_default();
+    // The creation waits only for the topics that it has created itself.
+    let view = services.cluster.view();
+    let existing = names.iter().zip(&created).filter_map(|(name, outcome)| {
+        view.topic(name)
+            .filter(|_| matches!(outcome, Err(CreateTopicError::Exists(_))))
+    });
+    let new = new_topics(services, context, existing);
+    services
+        .cluster
+        .leadership
+        .wait_for_first_leaders(&view, new)
+        .await;
+    let mut created = created.into_iter();
     let lookup = LeaderLookup::new(services);
     let answer = |name: StrBytes| {
         let code = match created.next() {

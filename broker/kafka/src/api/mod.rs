@@ -8,7 +8,7 @@
 mod acls;
 mod addresses;
 mod audit;
-mod client_software;
+mod client_quirks;
 mod cluster;
 mod configs;
 mod delete_records;
@@ -50,7 +50,7 @@ mod users;
 mod versions;
 
 pub use addresses::{internal_address, internal_listener, node_at_internal_address};
-pub use client_software::ClientSoftware;
+pub use client_quirks::ClientQuirks;
 pub use dispatch::Api;
 pub(crate) use dispatch::is_pipelined;
 pub use fetch::{CacheLimits as FetchSessionLimits, SessionCounts, Sessions as FetchSessions};
@@ -92,10 +92,7 @@ pub struct Context {
     pub version: i16,
     /// The size of the whole request.
     pub request_bytes: usize,
-    /// The version of the connection's last ApiVersions request.
-    pub handshake_version: Option<i16>,
-    /// The library that that request named.
-    pub software: ClientSoftware,
+    pub quirks: ClientQuirks,
 }
 
 /// The outcome of a request.
@@ -263,6 +260,12 @@ impl Services {
         check_index(topic.partitions.len(), index)?;
         let replica = self.partitions.get(&topic.id, index);
         replica.ok_or_else(|| missing_replica(&self.partitions, &topic.id, index))
+    }
+
+    /// Starts the leader confirmations that a request's partitions of one topic need, so that their round trips do not add up.
+    fn begin_confirmations(&self, topic: &logd_cluster::Topic, indexes: impl Iterator<Item = i32>) {
+        let replicas = indexes.filter_map(|index| self.partitions.get(&topic.id, index));
+        replicas.for_each(|replica| replica.lease().begin_confirmation());
     }
 }
 

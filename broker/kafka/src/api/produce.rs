@@ -2,7 +2,6 @@
 //! is looked at; the answers are awaited beside it.
 
 mod check;
-mod client;
 mod commits;
 mod error;
 
@@ -24,7 +23,7 @@ use logd_proto::produce::{
 use logd_proto::record_batch::BatchHeader;
 use logd_proto::{ErrorCode, StrBytes};
 use logd_replication::partition::{
-    AdmissionCache, AppendError, Partition, PartitionVerifier, ProducerConnection,
+    AdmissionCache, AppendError, LeaderWait, Partition, PartitionVerifier, ProducerConnection,
 };
 use logd_transactions::VerifyPartition;
 use std::pin::pin;
@@ -75,6 +74,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
     let cache = AdmissionCache::default();
     let mut validation = Validation {
         cache: &cache,
+        leader_wait: LeaderWait::default(),
         deadline: checked_by,
         took: Duration::ZERO,
     };
@@ -225,6 +225,7 @@ fn topic_response(
 /// What the checks of a request's batches share.
 struct Validation<'a> {
     cache: &'a AdmissionCache,
+    leader_wait: LeaderWait,
     deadline: Instant,
     took: Duration,
 }
@@ -272,13 +273,21 @@ async fn queue(
     let client = ProducerConnection {
         connection: context.peer,
         waits_for_all: for_all,
-        retry_behavior: client::retry_behavior(context),
+        retry_behavior: context
+            .quirks
+            .retry_behavior(version, context.client_id.as_deref()),
     };
     let transaction = of_transaction(services, transactional_id, &batch.header)?;
     let transaction = transaction.map(|of| in_transaction(services, &partition, of, version));
     let appending = partition
         .writer()
-        .append_with(batch, Some(client), transaction, cache)
+        .append_with(
+            batch,
+            Some(client),
+            transaction,
+            cache,
+            &validation.leader_wait,
+        )
         .await;
     // A producer without acknowledgements cannot retry.
     if let (Err(AppendError::ReadOnlyMirror), _) | (Err(AppendError::AwaitsPromotion), ACKS_NONE) =
@@ -288,9 +297,8 @@ async fn queue(
             .mirror()
             .on_refused_write(describe_client(context), records);
     }
-    let appending = appending.map_err(|error| {
-        ProduceError::append_failed(&error, version, context.software.is_franz_go())
-    })?;
+    let appending =
+        appending.map_err(|error| ProduceError::append_failed(&error, version, context.quirks))?;
     Ok(PendingBatch {
         appended: None,
         append_time,
@@ -299,7 +307,7 @@ async fn queue(
         partition,
         appending,
         for_all,
-        is_franz_go: context.software.is_franz_go(),
+        quirks: context.quirks,
     })
 }
 

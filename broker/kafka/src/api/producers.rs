@@ -9,7 +9,7 @@ use logd_proto::messages::describe_producers_response::{
 };
 use logd_proto::messages::{DescribeProducersRequest, DescribeProducersResponse};
 use logd_proto::{ErrorCode, message};
-use logd_replication::partition::{ActiveProducer, ProducerTransaction};
+use logd_replication::partition::{ActiveProducer, LeaderWait, ProducerTransaction};
 use std::sync::Arc;
 
 /// No transaction is open.
@@ -20,15 +20,19 @@ pub async fn describe(
     context: Context,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
+    let wait = LeaderWait::default();
     let mut resolver = TopicResolver::new(&services, &context, TopicAccess::DescribeProducers);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let view = services.cluster.view();
         let resolved = resolver.resolve(&view, TopicRef::Name(&topic.name));
+        if let Ok(known) = resolved {
+            services.begin_confirmations(known, topic.partition_indexes.iter().copied());
+        }
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
             let found = match resolved {
-                Ok(topic) => active(&services, topic, index).await,
+                Ok(topic) => active(&services, topic, index, &wait).await,
                 Err(code) => Err(code),
             };
             partitions.push(partition(index, found));
@@ -45,9 +49,10 @@ async fn active(
     services: &Services,
     topic: &Topic,
     index: i32,
+    wait: &LeaderWait,
 ) -> Result<Vec<(ActiveProducer, ProducerTransaction)>, ErrorCode> {
     let partition = services.partition_of(topic, index)?;
-    match partition.reader().check_follower(-1).is_ok() || partition.lease().confirm().await {
+    match partition.reader().check_follower(-1).is_ok() || partition.lease().confirm(wait).await {
         true => Ok(partition.active_producers()),
         false => Err(ErrorCode::NotLeaderOrFollower),
     }

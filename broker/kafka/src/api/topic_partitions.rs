@@ -18,6 +18,7 @@ use logd_proto::{ErrorCode, StrBytes, message};
 use logd_replication::partition::TopicReplicas;
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// Partitions in one answer, whatever is asked for; as Kafka's `max.request.partition.size.limit`.
 const PARTITIONS_MAX: usize = 2_000;
@@ -64,7 +65,23 @@ fn page<T: Clone>(
     (shown, None)
 }
 
-pub fn describe(
+pub async fn describe(
+    services: Arc<Services>,
+    context: Context,
+    request: DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
+    let view = services.cluster.view();
+    let named = request.topics.iter().filter_map(|t| view.topic(&t.name));
+    let new = metadata::new_topics(&services, &context, named);
+    services
+        .cluster
+        .leadership
+        .wait_for_first_leaders(&view, new)
+        .await;
+    describe_page(&services, &context, &request)
+}
+
+fn describe_page(
     services: &Services,
     context: &Context,
     request: &DescribeTopicPartitionsRequest,

@@ -9,7 +9,7 @@
 use super::outbox::Outbox;
 use super::pipeline::{Depth, Pipeline, kind};
 use super::proxy;
-use crate::api::{Answer, ClientSoftware, Context, Handler};
+use crate::api::{Answer, ClientQuirks, Context, Handler};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, FuturesOrdered, SelectAll, StreamExt, select_all, unfold};
@@ -165,8 +165,7 @@ struct ConnectionState<S, H> {
     connection: Connection<H>,
     id: u64,
     registration: ClientRegistration,
-    handshake_version: Option<i16>,
-    software: ClientSoftware,
+    quirks: ClientQuirks,
     /// The last value of `connection.settings.limits`.
     limits: ConnectionLimits,
     /// All connections share the watch channels. `SelectAll` touches one only when it has changed.
@@ -206,8 +205,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
                 connection.authenticator.is_encrypted(),
             ),
             id,
-            handshake_version: None,
-            software: ClientSoftware::Other,
+            quirks: ClientQuirks::default(),
             limits,
             changes: select_all([
                 changes_of(&connection.stopping),
@@ -413,9 +411,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             client_id,
         } = header;
         // A client asks for the versions before it logs in, so it has no identity yet.
-        if api == ApiKey::ApiVersions {
-            self.handshake_version = Some(version);
-        } else {
+        if api != ApiKey::ApiVersions {
             self.registration
                 .identify(principal, client_id.as_deref().unwrap_or_default());
         }
@@ -428,13 +424,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             api,
             version,
             request_bytes,
-            handshake_version: self.handshake_version,
-            software: self.software,
+            quirks: self.quirks,
         };
         let mut timer = handler.request_timer(&context);
         let request = timer.measure(|| Request::decode(api, version, body))?;
         if let Request::ApiVersions(request) = &request {
-            self.software = ClientSoftware::of(
+            self.quirks = ClientQuirks::of(
+                version,
                 &request.client_software_name,
                 &request.client_software_version,
             );

@@ -4,6 +4,7 @@
 //! below it.
 //! The files go with the next round of retention, whole segments at a time.
 
+use super::LeaderWait;
 use super::Partition;
 use crate::raft::ProposeError;
 use tracing::debug;
@@ -32,11 +33,15 @@ impl Partition {
     /// # Errors
     /// If this replica does not lead, the offset is not committed, the topic keeps its records for
     /// good, or the outcome is unknown.
-    pub async fn delete_records(&self, offset: i64) -> Result<i64, DeleteRecordsError> {
+    pub async fn delete_records(
+        &self,
+        offset: i64,
+        wait: &LeaderWait,
+    ) -> Result<i64, DeleteRecordsError> {
         let not_leader = || DeleteRecordsError::NotLeader {
             leader: self.leadership().leader,
         };
-        if !self.lease.confirm().await {
+        if !self.lease.confirm(wait).await {
             return Err(not_leader());
         }
         let config = self.replica.config();
@@ -117,23 +122,51 @@ mod tests {
     #[tokio::test]
     async fn trap_30_the_log_begins_where_it_was_told_and_never_earlier_again() {
         let (_dir, partition) = with_records(5).await;
-        assert_eq!(partition.delete_records(3).await, Ok(3));
-        let below = partition.reader().read(at(2)).await.unwrap_err();
+        assert_eq!(
+            partition.delete_records(3, &Default::default()).await,
+            Ok(3)
+        );
+        let below = partition
+            .reader()
+            .read(at(2), &Default::default())
+            .await
+            .unwrap_err();
         assert!(
             matches!(below, ReadError::OffsetOutOfRange { .. }),
             "{below}"
         );
-        assert!(partition.reader().read(at(3)).await.is_ok());
-        assert_eq!(partition.delete_records(1).await, Ok(3), "gone already");
-        assert_eq!(partition.delete_records(-1).await, Ok(5));
-        assert_eq!(partition.reader().read(at(5)).await.unwrap().bytes, 0);
+        assert!(
+            partition
+                .reader()
+                .read(at(3), &Default::default())
+                .await
+                .is_ok()
+        );
+        assert_eq!(
+            partition.delete_records(1, &Default::default()).await,
+            Ok(3),
+            "gone already"
+        );
+        assert_eq!(
+            partition.delete_records(-1, &Default::default()).await,
+            Ok(5)
+        );
+        assert_eq!(
+            partition
+                .reader()
+                .read(at(5), &Default::default())
+                .await
+                .unwrap()
+                .bytes,
+            0
+        );
     }
 
     #[tokio::test]
     async fn trap_30_what_is_not_committed_cannot_be_deleted() {
         let (_dir, partition) = with_records(2).await;
         for offset in [-2, 3, i64::MAX] {
-            let refused = partition.delete_records(offset).await;
+            let refused = partition.delete_records(offset, &Default::default()).await;
             let high_watermark = 2;
             assert_eq!(
                 refused,
@@ -156,7 +189,11 @@ mod tests {
             let asked = BTreeMap::from([("cleanup.policy".to_owned(), policy.to_owned())]);
             let asked = TopicConfig::parse(&asked).unwrap();
             partition.reconfigure(&asked, &TopicDefaults::default());
-            assert_eq!(partition.delete_records(1).await, deleted, "{policy:?}");
+            assert_eq!(
+                partition.delete_records(1, &Default::default()).await,
+                deleted,
+                "{policy:?}"
+            );
         }
     }
 }

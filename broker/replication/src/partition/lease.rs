@@ -1,23 +1,21 @@
 //! The leader's lease. Only a majority's responses to the broker's heartbeats renew it, so it does not depend on writes.
 
+use super::leader_wait::LeaderWait;
 use super::replica::LocalReplica;
-use crate::raft::{DiskId, Role};
+use crate::raft::{DiskId, ProposeError, Role};
+use futures_util::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
-
-/// How long a read waits for a majority to confirm the leader.
-const CONFIRM_WAIT: Duration = Duration::from_secs(1);
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
 
 /// How long a confirmation may take. One that comes too late for its read serves the next.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a write waits for this replica to win its election and start serving.
-const ELECTION_WAIT: Duration = Duration::from_millis(500);
-
-/// How long a write waits for a late heartbeat, and how often it checks.
-const RENEWAL_WAIT: Duration = Duration::from_secs(1);
+/// How often a write that waits for a late heartbeat checks.
 const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+type Confirmation = JoinHandle<Result<(), ProposeError>>;
 
 /// The leases that other brokers grant this one by responding to its heartbeats.
 pub trait PeerLeases: Send + Sync {
@@ -88,20 +86,20 @@ impl LeaderLease {
     /// Whether this leader has begun a leadership transfer. That ends its lease: the target is
     /// elected without waiting for the lease to expire.
     pub fn is_transferring(&self) -> bool {
-        let role = self.replica.raft.role();
-        role.serving && role.expected.is_some_and(|next| next != self.replica.id)
+        let role = &self.replica.raft.role;
+        role.is_serving() && role.heir().is_some()
     }
 
     /// The term to write in. Waits briefly for an election or a late heartbeat: otherwise clients would look for another
     /// leader, and their batches could be reordered.
-    pub(super) async fn write_term(&self) -> Option<u64> {
+    pub(super) async fn write_term(&self, wait: &LeaderWait) -> Option<u64> {
         if let Some(term) = self.active_term() {
             return Some(term);
         }
         // Boxed, to keep the future of every batch small.
         Box::pin(async {
-            drop(timeout(ELECTION_WAIT, self.wait_for_election()).await);
-            drop(timeout(RENEWAL_WAIT, self.wait_for_renewal()).await);
+            self.wait_for_election(wait).await;
+            wait.for_renewal(self.lease_renewed()).await;
         })
         .await;
         self.active_term()
@@ -109,21 +107,25 @@ impl LeaderLease {
 
     fn active_term(&self) -> Option<u64> {
         let term = self.replica.raft.role.serving_term()?;
-        self.reaches_majority().then_some(term)
+        (self.reaches_majority() && !self.is_transferring()).then_some(term)
     }
 
     /// A former leader names its successor, and the next epoch, before the election. An error would make a client that comes
     /// with that epoch back off for seconds, so its read waits as a write does.
-    pub(super) async fn wait_for_epoch(&self, epoch: i32) {
+    pub(super) async fn wait_for_epoch(&self, epoch: i32, wait: &LeaderWait) {
         let role = self.replica.raft.role();
         if role.expected == Some(self.replica.id) && epoch >= self.replica.epoch_of(role.term) {
             // Boxed, to keep the future of every read small.
-            drop(Box::pin(timeout(ELECTION_WAIT, self.wait_for_election())).await);
+            Box::pin(self.wait_for_election(wait)).await;
         }
     }
 
     /// Waits while this replica is expected to lead, but does not serve yet.
-    async fn wait_for_election(&self) {
+    pub(super) async fn wait_for_election(&self, wait: &LeaderWait) {
+        wait.for_election(self.election_ended()).await;
+    }
+
+    async fn election_ended(&self) {
         let mut changes = self.replica.raft.role_changes();
         loop {
             changes.mark_unchanged();
@@ -135,8 +137,7 @@ impl LeaderLease {
         }
     }
 
-    /// This wait ends for all partitions at once, so a connection pays for it only once.
-    async fn wait_for_renewal(&self) {
+    async fn lease_renewed(&self) {
         while self.replica.raft.is_serving() && !self.reaches_majority() && self.can_lead() {
             sleep(RENEWAL_POLL_INTERVAL).await;
         }
@@ -144,8 +145,9 @@ impl LeaderLease {
 
     /// Whether this replica leads and no other can have been elected, which a read requires: a majority confirmed it in this
     /// term, and no lease has expired since. Asks the majority again if necessary.
-    pub async fn confirm(&self) -> bool {
-        self.confirm_within(CONFIRM_WAIT).await
+    pub async fn confirm(&self, wait: &LeaderWait) -> bool {
+        self.confirm_by(|confirmed| wait.for_confirmation(confirmed))
+            .await
     }
 
     /// The term in which this replica leads, if [`Self::confirm`] would succeed without asking the majority.
@@ -182,12 +184,31 @@ impl LeaderLease {
     pub async fn confirm_epoch(&self, epoch: i32) -> bool {
         let in_epoch = || self.replica.epoch_of(self.replica.raft.role().term) == epoch;
         in_epoch()
-            && self.write_term().await.is_some()
-            && self.confirm_within(CONFIRM_TIMEOUT).await
+            && self.write_term(&LeaderWait::default()).await.is_some()
+            && self.confirm_by(|confirmed| confirmed.map(Some)).await
             && in_epoch()
     }
 
-    async fn confirm_within(&self, wait: Duration) -> bool {
+    /// Asks the majority in the background, if [`Self::confirm`] would have to. A request that visits its partitions in turn
+    /// then needs one round trip for all of them.
+    pub fn begin_confirmation(&self) {
+        let (term, expirations) = (self.replica.raft.role().term, self.peers.expirations());
+        if self.confirmed_term().is_none() && self.active_term() == Some(term) {
+            drop(self.spawn_confirmation(term, expirations));
+        }
+    }
+
+    fn spawn_confirmation(&self, term: u64, expirations: u64) -> Confirmation {
+        let asked = self.replica.raft.confirm_leadership(CONFIRM_TIMEOUT);
+        let role = self.replica.raft.role.clone();
+        tokio::spawn(async move { asked.await.map(|()| role.set_confirmed(term, expirations)) })
+    }
+
+    /// `wait` may give up on the confirmation, which then continues in the background.
+    async fn confirm_by<F>(&self, wait: impl FnOnce(Confirmation) -> F) -> bool
+    where
+        F: Future<Output = Option<<Confirmation as Future>::Output>>,
+    {
         let raft = &self.replica.raft;
         if raft.is_alone() {
             return raft.is_serving();
@@ -200,14 +221,7 @@ impl LeaderLease {
         if raft.role.is_confirmed(term, expirations) {
             return true;
         }
-        let asked = raft.confirm_leadership(CONFIRM_TIMEOUT);
-        let role = raft.role.clone();
-        let confirming =
-            tokio::spawn(
-                async move { asked.await.map(|()| role.set_confirmed(term, expirations)) },
-            );
-        matches!(timeout(wait, confirming).await, Ok(Ok(Ok(()))))
-            && self.active_term() == Some(term)
-            && !self.is_transferring()
+        let confirming = self.spawn_confirmation(term, expirations);
+        matches!(wait(confirming).await, Some(Ok(Ok(())))) && self.active_term() == Some(term)
     }
 }

@@ -19,6 +19,7 @@ mod compaction;
 mod cursor;
 mod delete_records;
 mod early_batches;
+mod leader_wait;
 mod lease;
 mod manifest;
 mod pairing;
@@ -61,6 +62,7 @@ pub use compaction::{
 };
 pub use cursor::{ReplayCursor, ReplayCursors, StandbyState};
 pub use delete_records::DeleteRecordsError;
+pub use leader_wait::LeaderWait;
 pub use lease::{LeaderLease, LeaseSnapshot, PeerLeases};
 pub use manifest::{Manifest, ObjectId, RangeSummary};
 pub use pairing::Pairing;
@@ -114,6 +116,9 @@ pub const OBJECT_DATA_TOPIC: &str = "__object_data";
 
 /// How long a leadership transfer waits for the in-flight batches.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long batches wait for a transfer's end. With healthy disks it takes a few flushes.
+const REDIRECT_DELAY: Duration = Duration::from_millis(50);
 
 /// How long a leader that has resigned stays out of the election. Its log is the longest, so it would win again.
 const ABSTENTION: Duration = Duration::from_secs(3);
@@ -436,6 +441,7 @@ impl Partition {
     /// If this replica does not lead, or another membership change is under way.
     pub async fn set_voters(&self, voters: BTreeSet<DiskId>) -> Result<(), ProposeError> {
         let _no_transfer_meanwhile = self.writer.lock_appends().await;
+        self.check_no_transfer()?;
         // openraft refuses proposals until a majority of the new voters has responded in this term. One that it
         // refused just before would leave a gap before the producer's next batch.
         let matched = self.raft().members().matched;
@@ -447,23 +453,42 @@ impl Partition {
         self.raft().set_voters(voters).await
     }
 
-    /// Transfers the leadership to the eligible voter with the longest log; among equals, to the first in `preferred`.
-    /// In-flight batches are committed first, and new ones wait meanwhile, so no client sees a failure.
+    /// Transfers the leadership to a voter. In-flight batches are committed first. New ones wait briefly, so that the
+    /// successor usually leads when their producers are sent there. After that they are refused at once, because a waiting
+    /// batch holds up the other partitions of its connection.
     ///
     /// # Errors
-    /// If no voter is eligible, or it is not elected.
-    pub async fn transfer_leadership(
-        &self,
-        preferred: &[DiskId],
-        is_eligible: impl Fn(DiskId) -> bool,
-    ) -> Result<(), ProposeError> {
-        let _no_appends_meanwhile = self.writer.lock_appends().await;
+    /// If that replica cannot take over, in which case this one still leads, or if it is not elected.
+    pub async fn transfer_leadership(&self, successor: DiskId) -> Result<(), ProposeError> {
+        // This check can wait, so it comes first while writes are still open.
+        self.check_successor(successor).await?;
+        let appends = self.writer.lock_appends().await;
+        self.check_no_transfer()?;
         self.wait_until_committed(DRAIN_TIMEOUT).await;
-        match self.raft().heir_in_order(preferred, is_eligible).await {
-            Some(transferee) => self.raft().hand_over(transferee).await,
-            None => Err(ProposeError::ChangeRefused(
-                "no other voter is reachable, in sync and has free disk space".into(),
-            )),
+        self.check_successor(successor).await?;
+        let mut transfer = std::pin::pin!(self.raft().hand_over(successor));
+        if let Ok(outcome) = tokio::time::timeout(REDIRECT_DELAY, &mut transfer).await {
+            return outcome;
+        }
+        drop(appends);
+        transfer.await
+    }
+
+    async fn check_successor(&self, successor: DiskId) -> Result<(), ProposeError> {
+        match self.raft().can_succeed(successor).await {
+            true => Ok(()),
+            false => Err(ProposeError::ChangeRefused(format!(
+                "replica {successor} is not a voter that is in sync and has free disk space"
+            ))),
+        }
+    }
+
+    fn check_no_transfer(&self) -> Result<(), ProposeError> {
+        match self.raft().role.heir() {
+            Some(successor) => Err(ProposeError::ChangeRefused(format!(
+                "the leadership is being transferred to replica {successor}"
+            ))),
+            None => Ok(()),
         }
     }
 

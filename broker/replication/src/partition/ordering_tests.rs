@@ -118,7 +118,7 @@ fn end_transaction(
     let written = async move {
         partition
             .writer()
-            .end_transaction(marker, None)
+            .end_transaction(marker, None, Default::default())
             .await
             .map(|()| None)
     };
@@ -219,15 +219,15 @@ async fn histories_keep_their_order_and_their_responses() {
     }
     let expected = [
         ("appended", 2624),
-        ("duplicate", 995),
+        ("duplicate", 993),
         ("fenced coordinator", 22),
         ("fenced producer", 122),
         ("marker", 575),
         ("out of order", 25),
         ("outside transaction", 43),
-        ("retriable", 1024),
-        ("retry in order", 1699),
-        ("transaction ended", 68),
+        ("retriable", 1046),
+        ("retry in order", 1683),
+        ("transaction ended", 64),
     ];
     assert_eq!(counts, BTreeMap::from(expected));
 }

@@ -67,7 +67,10 @@ async fn an_original_is_found_in_the_segments_after_a_restart() {
 async fn deleting_records_excuses_no_gap() {
     let (_dir, partition) = open().await;
     produce(&partition, numbered(9, 0)).await.unwrap();
-    assert_eq!(partition.delete_records(1).await, Ok(1));
+    assert_eq!(
+        partition.delete_records(1, &Default::default()).await,
+        Ok(1)
+    );
     for (producer_id, next) in [(9, 1), (8, 0)] {
         let (retries, early) =
             produce_with_retries(&partition, numbered(producer_id, next + 1)).await;

@@ -62,7 +62,11 @@ async fn read(partition: &Partition, offset: i64, max_bytes: usize) -> ReadOutco
         from: ReadFrom::Leader,
         committed_only: true,
     };
-    partition.reader().read(request).await.unwrap()
+    partition
+        .reader()
+        .read(request, &Default::default())
+        .await
+        .unwrap()
 }
 
 /// What a client makes of an answer, by the rules of Kafka's: the numbers from an offset on, and where it reads next.

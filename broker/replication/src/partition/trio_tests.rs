@@ -23,7 +23,7 @@ impl Trio {
 
     /// Makes replica 2 the leader, and returns it once it serves.
     pub(super) async fn transfer_to_second(&self) -> &Arc<Partition> {
-        let transfer = self.leader.transfer_leadership(&[], |disk| disk == 2);
+        let transfer = self.leader.transfer_leadership(2);
         timeout(TIMEOUT, transfer).await.unwrap().unwrap();
         let (_, next) = &self.others[0];
         next.raft().serving(TIMEOUT).await.unwrap();
@@ -187,7 +187,10 @@ async fn committed_readers_go_on_though_a_recovered_replica_had_only_a_part() {
     leader.replica.log.roll();
     records(leader, PLAIN, -1, &[2]).await;
     records(leader, PLAIN, -1, &[3]).await;
-    assert_eq!(leader.delete_records(start).await, Ok(start));
+    assert_eq!(
+        leader.delete_records(start, &Default::default()).await,
+        Ok(start)
+    );
     let compacting = async {
         while leader.replica.log.bounds().purged.is_none() {
             leader.raft().compact().await.unwrap();
@@ -259,7 +262,10 @@ async fn full_followers_let_records_be_deleted_and_take_a_new_leader() {
         assert_eq!(trio.append(b"value").await, Ok(offset));
     }
     *trio.wires.full.write() = BTreeSet::from([2, 3]);
-    assert_eq!(trio.leader.delete_records(1).await, Ok(1));
+    assert_eq!(
+        trio.leader.delete_records(1, &Default::default()).await,
+        Ok(1)
+    );
 
     // Also if a record comes behind it.
     trio.wires.cut.write().extend([2, 3]);
@@ -353,12 +359,12 @@ async fn a_full_follower_that_lacks_records_is_not_made_the_leader() {
     wires.full.write().insert(3);
     assert_eq!(trio.append(b"value").await, Ok(0));
     let until_refused = async {
-        while leader.raft().heir(|disk| disk == 3).await.is_some() {
+        while leader.raft().can_succeed(3).await {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
     timeout(TIMEOUT, until_refused).await.expect("it is full");
-    let handed = leader.transfer_leadership(&[], |disk| disk == 3).await;
+    let handed = leader.transfer_leadership(3).await;
     let refused = handed.expect_err("it could not take over").to_string();
     assert!(refused.contains("free disk space"), "{refused}");
     assert_eq!(trio.append(b"value").await, Ok(1));
@@ -421,7 +427,11 @@ async fn the_lease_ends_when_a_leadership_transfer_begins() {
     assert!(trio.leader.raft().hand_over(2).now_or_never().is_none());
     assert!(!trio.leader.lease().confirm_epoch(epoch).await);
     assert!(
-        trio.leader.reader().check_epoch(-1).await.is_err(),
+        trio.leader
+            .reader()
+            .check_epoch(-1, &Default::default())
+            .await
+            .is_err(),
         "nor are fetches served"
     );
 }
@@ -472,10 +482,7 @@ async fn a_batch_is_not_appended_in_a_later_term_than_it_was_checked_in() {
     let checked = trio.leader.leadership();
     let other = trio.transfer_to_second().await;
     until("it has them all", || other.raft().members().lag(1) == 0).await;
-    other
-        .transfer_leadership(&[], |disk| disk == 1)
-        .await
-        .unwrap();
+    other.transfer_leadership(1).await.unwrap();
     trio.leader.raft().serving(TIMEOUT).await.unwrap();
     let pending = trio
         .leader
@@ -543,9 +550,9 @@ async fn a_confirmation_that_is_too_late_for_one_read_serves_the_next() {
     let trio = Trio::open().await;
     *trio.wires.latency.write() = Some(Duration::from_secs(3));
     tokio::time::pause();
-    assert!(!trio.leader.lease().confirm().await);
+    assert!(!trio.leader.lease().confirm(&Default::default()).await);
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert!(trio.leader.lease().confirm().await);
+    assert!(trio.leader.lease().confirm(&Default::default()).await);
 }
 
 #[tokio::test]
@@ -558,9 +565,6 @@ async fn a_restarted_replica_of_an_idle_partition_takes_over_the_leadership() {
     until("nothing is left to send", is_idle).await;
     follower.raft().close().await;
     let restarted = open_on(follower.replica.disk.clone(), 2, &trio.wires).await;
-    trio.leader
-        .transfer_leadership(&[], |disk| disk == 2)
-        .await
-        .unwrap();
+    trio.leader.transfer_leadership(2).await.unwrap();
     restarted.raft().serving(TIMEOUT).await.unwrap();
 }

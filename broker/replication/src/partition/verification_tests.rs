@@ -92,7 +92,10 @@ fn marker(epoch: i16, bumps_epoch: bool, transaction_number: u64) -> MarkerReque
 }
 
 async fn end(partition: &Arc<Partition>, marker: MarkerRequest) -> Result<(), AppendError> {
-    partition.writer().end_transaction(marker, None).await
+    partition
+        .writer()
+        .end_transaction(marker, None, Default::default())
+        .await
 }
 
 #[tokio::test]
@@ -163,14 +166,15 @@ async fn an_end_that_was_meant_for_another_leader_does_nothing() {
     let open = Coordinator::prompt(1).transaction(false);
     outcome(send(&partition, (0, 0), open).await).await.unwrap();
     let term = partition.leadership().term;
-    let late = partition
-        .writer()
-        .end_transaction(marker(0, false, 1), Some(term - 1));
+    let late =
+        partition
+            .writer()
+            .end_transaction(marker(0, false, 1), Some(term - 1), Default::default());
     assert!(matches!(late.await, Err(AppendError::NotLeader { .. })));
     assert_eq!(partition.offsets().last_stable, 0);
     partition
         .writer()
-        .end_transaction(marker(0, false, 1), Some(term))
+        .end_transaction(marker(0, false, 1), Some(term), Default::default())
         .await
         .unwrap();
     assert_eq!(partition.offsets().last_stable, 2);

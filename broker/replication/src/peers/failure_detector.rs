@@ -97,6 +97,7 @@ pub struct PeerHealth {
     pub grants_lease: bool,
     /// The peer's disk is slow or full.
     pub disk_is_slow: bool,
+    pub is_stopping: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -105,6 +106,7 @@ struct Heartbeats {
     acknowledged: Option<Instant>,
     /// The last heartbeat reported a slow or full disk.
     slow: bool,
+    stopping: bool,
     /// The disks that the peer reaches, according to its last heartbeat.
     reachable: BTreeSet<DiskId>,
 }
@@ -127,6 +129,7 @@ pub struct FailureDetector {
     own_disk_is_stalled: Arc<AtomicBool>,
     heartbeats_suspended: Arc<AtomicBool>,
     is_stopping: Arc<AtomicBool>,
+    reports_stopping: Arc<AtomicBool>,
     /// When this process was last seen running, and when it last resumed after a pause.
     running: Arc<RwLock<(Option<Instant>, Option<Instant>)>>,
     lease_expiries: Arc<AtomicU64>,
@@ -170,6 +173,7 @@ impl FailureDetector {
             sends_heartbeats: is_recent(times.received),
             grants_lease: is_recent(times.acknowledged),
             disk_is_slow: times.slow,
+            is_stopping: times.stopping,
         };
         self.peers.read().get(&disk).map(health).unwrap_or_default()
     }
@@ -249,13 +253,26 @@ impl FailureDetector {
         })
     }
 
-    /// From now on, peers that ask whether this broker is ready to take over a partition are refused.
-    pub fn set_stopping(&self) {
-        self.is_stopping.store(true, Ordering::Release);
+    /// Records whether a peer's last heartbeat reported its shutdown.
+    pub(super) fn record_stopping(&self, disk: DiskId, stopping: bool) {
+        self.peers.write().entry(disk).or_default().stopping = stopping;
     }
 
-    pub(super) fn is_stopping(&self) -> bool {
+    /// From now on, peers that ask whether this broker is ready to take over a partition are refused. `in_heartbeats` needs
+    /// a feature level at which all peers understand that.
+    pub fn set_stopping(&self, in_heartbeats: bool) {
+        self.is_stopping.store(true, Ordering::Release);
+        self.reports_stopping
+            .store(in_heartbeats, Ordering::Release);
+    }
+
+    pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Acquire)
+    }
+
+    /// Whether this broker's heartbeats report its shutdown.
+    pub fn reports_stopping(&self) -> bool {
+        self.reports_stopping.load(Ordering::Acquire)
     }
 
     /// Sets what this broker's heartbeats report about its disk.

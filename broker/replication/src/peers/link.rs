@@ -25,7 +25,7 @@ use futures_util::StreamExt;
 use logd_base::tasks::PanicRestart;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
-use logd_proto::rpc::v1::{IdentifyRequest, IdentifyResponse, Ping};
+use logd_proto::rpc::v1::{Heartbeat, IdentifyRequest, IdentifyResponse, Ping};
 use parking_lot::RwLock;
 use std::pin::pin;
 use std::sync::Arc;
@@ -419,11 +419,15 @@ impl LinkTask {
                     }
                     if in_flight.is_none() {
                         in_flight = Some(Instant::now());
-                        urgent_table.send_heartbeat(Body::Ping(Ping {
+                        let ping = Ping {
                             start: ours,
                             disk_is_slow: self.detector.own_disk_is_slow(),
                             hears: reachable.encode(self.detector.live_peers()),
-                        }));
+                        };
+                        urgent_table.send_heartbeat(match self.detector.reports_stopping() {
+                            true => Body::Heartbeat(Heartbeat { ping: Some(ping), stopping: true }),
+                            false => Body::Ping(ping),
+                        });
                     }
                     continue;
                 }

@@ -367,7 +367,7 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
             context.handler.on_claims(leaders);
             DONE
         }
-        // A leader sends a request about no groups before it transfers a partition, and needs `Outlooks` to go on.
+        // Below feature level 18, a leader sends a request about no groups before it transfers a partition, and needs `Outlooks` to go on.
         Some(Body::Orphans(probe)) if probe.groups.is_empty() && context.detector.is_stopping() => {
             DONE
         }
@@ -376,13 +376,15 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
             return spawned(context.handler.on_acknowledged(disk, value).map(|()| DONE));
         }
         Some(Body::Ping(ping)) => {
-            let hears = stream.reachable.decode(ping.hears);
-            context
-                .detector
-                .record_heartbeat(disk, ping.disk_is_slow, hears);
-            if !ping.disk_is_slow {
-                context.exchange.keeps_up(disk);
-            }
+            on_heartbeat(stream, ping, false);
+            DONE
+        }
+        Some(Body::Heartbeat(heartbeat)) => {
+            on_heartbeat(
+                stream,
+                heartbeat.ping.unwrap_or_default(),
+                heartbeat.stopping,
+            );
             DONE
         }
         Some(Body::CreditRequest(request)) => {
@@ -404,6 +406,18 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
         None => DONE,
     };
     PendingResponse::ready(response)
+}
+
+fn on_heartbeat(stream: &mut IncomingStream, ping: logd_proto::rpc::v1::Ping, stopping: bool) {
+    let (disk, context) = (stream.disk, &stream.context);
+    let hears = stream.reachable.decode(ping.hears);
+    context.detector.record_stopping(disk, stopping);
+    context
+        .detector
+        .record_heartbeat(disk, ping.disk_is_slow, hears);
+    if !ping.disk_is_slow {
+        context.exchange.keeps_up(disk);
+    }
 }
 
 fn deliver(context: &PeerServerContext, message: GroupMessage) -> PendingResponse {

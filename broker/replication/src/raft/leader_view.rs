@@ -14,9 +14,12 @@ pub(crate) struct LeaderView {
 }
 
 impl LeaderView {
-    /// `None` unless the replica serves, and for a joint or large configuration.
+    /// `None` unless the replica serves, during a leadership transfer, and for a joint or large configuration.
     pub fn of<A: Apply>(group: &Group<A>) -> Option<Self> {
-        let term = group.role.serving_term()?;
+        let term = group
+            .role
+            .serving_term()
+            .filter(|_| group.role.heir().is_none())?;
         // Read before the voters, so that a change in between outdates the view.
         let metrics_version = group.server_metrics.version();
         let voters = InlineVoters::of(&group.server_metrics.borrow_watched().membership_config)?;

@@ -25,7 +25,7 @@ use tokio::time::sleep;
 const HAND_OVER: Duration = Duration::from_secs(2);
 
 /// How long a full replica that lacks entries may take to have them after all.
-const HEIR_PATIENCE: Duration = Duration::from_secs(1);
+const FULL_SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 
 /// A leader that could not step down yet tries again after this.
 const STEP_DOWN_AGAIN: Duration = Duration::from_millis(100);
@@ -131,37 +131,38 @@ impl<A: Apply> Group<A> {
         !full.is_empty() && !self.has_majority(|voter| !full.contains(voter))
     }
 
-    /// The most up-to-date of the other voters that pass. One that lacks entries and had no room for
-    /// records gets some time: it may have written them since, or never have the whole log.
-    pub async fn heir(&self, passes: impl Fn(DiskId) -> bool) -> Option<DiskId> {
-        self.heir_in_order(&[], passes).await
-    }
-
-    /// As [`Group::heir`], preferring the earliest of `order` among voters with equal logs.
-    pub async fn heir_in_order(
-        &self,
-        order: &[DiskId],
-        passes: impl Fn(DiskId) -> bool,
-    ) -> Option<DiskId> {
-        let rank = |v: &DiskId| order.iter().position(|d| d == v).unwrap_or(order.len());
+    /// Whether another replica is a voter that can get the whole log. One that lacks entries and had no space for records
+    /// gets some time: it may have written them since.
+    pub async fn can_succeed(&self, successor: DiskId) -> bool {
         let mut changes = self.raft.metrics();
-        let found = async {
+        let decided = async {
             loop {
                 let members = self.members();
-                let others = members.voters.iter().filter(|v| **v != self.replica);
-                let may_lead =
-                    |v: &DiskId| members.lag(*v) == 0 || !self.exchange.full.contains(*v);
-                let passing: Vec<_> = others.copied().filter(|v| passes(*v)).collect();
-                let ready = passing.iter().copied().filter(may_lead);
-                let heir = ready.min_by_key(|v| (members.lag(*v), rank(v)));
-                if heir.is_some() || passing.is_empty() || changes.changed().await.is_err() {
-                    return heir;
+                if successor == self.replica || !members.voters.contains(&successor) {
+                    return false;
+                }
+                if members.lag(successor) == 0 || !self.exchange.full.contains(successor) {
+                    return true;
+                }
+                if changes.changed().await.is_err() {
+                    return false;
                 }
             }
         };
-        tokio::time::timeout(HEIR_PATIENCE, found)
+        tokio::time::timeout(FULL_SUCCESSOR_WAIT, decided)
             .await
-            .unwrap_or_default()
+            .unwrap_or(false)
+    }
+
+    /// Whether this replica may campaign, and its disk completes a flush. It waits as long as the disk does.
+    pub async fn proves_flush(&self) -> bool {
+        let (log, (done, flushed)) = (self.machine.log(), tokio::sync::oneshot::channel());
+        let candidacy = self.exchange.candidacy(self.role.clone(), log.clone());
+        let on_flushed = move |outcome: std::io::Result<()>| drop(done.send(outcome));
+        self.outlook().votes
+            && candidacy.obstacle().is_none()
+            && matches!(log.rewrite_vote(Box::new(on_flushed)), Ok(true))
+            && matches!(flushed.await, Ok(Ok(())))
     }
 
     /// Asks for the votes of a group that has no leader any more.

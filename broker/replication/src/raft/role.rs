@@ -26,11 +26,11 @@ pub struct Role {
     pub serving: bool,
 }
 
-/// How long a replica may take to lead once it was voted for. If a majority is there, it takes
-/// milliseconds.
-const HOPEFUL: Duration = Duration::from_secs(2);
+/// How long a replica is expected to lead after a vote for it, or after the start of a transfer to it. If a majority is
+/// there, it takes milliseconds.
+const EXPECTED_FOR: Duration = Duration::from_secs(2);
 
-/// The replica that this one voted for in a term.
+/// A replica that may lead after the leader of `term`, or in that term.
 #[derive(Debug, Clone, Copy)]
 struct Candidate {
     term: u64,
@@ -44,16 +44,17 @@ struct ElectionState {
     /// The term, and who was elected in it.
     vote: (u64, Option<DiskId>),
     candidate: Option<Candidate>,
-    /// The term in which the leader hands over, and the replica that it hands over to.
-    heir: Option<(u64, DiskId)>,
+    /// The target of the leader's transfer. The transfer ends the lease for the rest of the term, also when the target is no
+    /// longer expected to lead.
+    heir: Option<Candidate>,
     /// The term and the count of lease expirations at which a majority last confirmed this leader.
     confirmed: Option<(u64, u64)>,
 }
 
 impl ElectionState {
     fn heir_in(&self, term: u64) -> Option<DiskId> {
-        let heir = self.heir.filter(|(in_term, _)| *in_term == term);
-        heir.map(|(_, to)| to)
+        let heir = self.heir.filter(|heir| heir.term == term);
+        heir.map(|heir| heir.replica)
     }
 }
 
@@ -130,7 +131,11 @@ impl RoleCell {
     /// The leader of a term says to whom it hands over.
     pub fn hands_over(&self, term: u64, leader: DiskId, to: DiskId) {
         if self.election.lock().vote == (term, Some(leader)) {
-            self.election.lock().heir = Some((term, to));
+            self.election.lock().heir = Some(Candidate {
+                term,
+                replica: to,
+                since: tokio::time::Instant::now(),
+            });
             self.tell();
         }
     }
@@ -254,13 +259,16 @@ impl RoleCell {
         let abandoned = term <= self.abandoned.load(Ordering::Acquire);
         let leader = leader.filter(|_| !abandoned);
         let serving = leader == Some(self.me) && self.began.load(Ordering::Acquire) == term;
-        let candidate = election.candidate.filter(|_| !abandoned);
-        let candidate = candidate.filter(|c| c.term == term && now < c.since + HOPEFUL);
-        let voted_for = candidate.map(|c| c.replica);
+        let is_recent = |c: &Candidate| c.term == term && now < c.since + EXPECTED_FOR;
+        let voted_for = election.candidate.filter(|_| !abandoned);
+        let expected = election
+            .heir
+            .filter(is_recent)
+            .or(voted_for.filter(is_recent));
         Role {
             term,
             leader,
-            expected: election.heir_in(term).or(voted_for),
+            expected: expected.map(|c| c.replica),
             serving,
         }
     }
@@ -305,9 +313,12 @@ mod tests {
         assert_eq!(foreseen(), (Some(2), Some(2)));
         role.hands_over(5, 2, 3);
         assert_eq!(foreseen(), (Some(2), Some(3)), "it hands over");
+        tokio::time::advance(EXPECTED_FOR).await;
+        assert_eq!(foreseen(), (Some(2), None), "the announcement expires");
+        assert_eq!(role.heir(), Some(3), "the transfer cannot be cancelled");
         role.saw_vote(&vote(6, 3, false));
         assert_eq!(foreseen(), (None, Some(3)), "it may be elected");
-        tokio::time::advance(HOPEFUL).await;
+        tokio::time::advance(EXPECTED_FOR).await;
         assert_eq!(foreseen(), (None, None), "it was not");
         role.saw_vote(&vote(6, 3, true));
         assert_eq!(foreseen(), (Some(3), Some(3)));

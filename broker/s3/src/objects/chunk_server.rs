@@ -5,7 +5,9 @@ use super::topics::{self, DATA};
 use bytes::Bytes;
 use logd_coordinator::Host;
 use logd_proto::record_batch::BatchHeader;
-use logd_replication::partition::{AppendError, Partition, Registry, ValidBatch, WriteClass};
+use logd_replication::partition::{
+    AppendError, LeaderWait, Partition, Registry, ValidBatch, WriteClass,
+};
 use logd_replication::peers::{TunnelReceiver, TunnelSender};
 use prost::Message;
 use std::sync::Arc;
@@ -94,7 +96,7 @@ async fn append(partition: &Partition, bytes: Bytes) -> ChunkResponse {
 /// A committed chunk never changes, so any replica that has it may serve it.
 async fn read(partition: &Partition, offset: i64) -> Result<Bytes, String> {
     let is_committed = || offset < partition.offsets().high_watermark;
-    if !is_committed() && !partition.lease().confirm().await {
+    if !is_committed() && !partition.lease().confirm(&LeaderWait::default()).await {
         return Err("the replica is behind, and does not lead".into());
     }
     if !is_committed() {

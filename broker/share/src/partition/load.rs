@@ -6,6 +6,7 @@ use crate::error::ShareError;
 use crate::format::{PartitionValue, Snapshot};
 use logd_base::config::start::OffsetReset;
 use logd_proto::ErrorCode;
+use logd_replication::partition::LeaderWait;
 use logd_replication::partition::TimeQuery;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -53,7 +54,10 @@ impl SharePartition {
                 Ok(loaded) => return Ok(loaded),
                 Err(error) if error.code == ErrorCode::FencedLeaderEpoch => {
                     let source = self.source()?;
-                    source.reader().check_epoch(self.leader_epoch).await?;
+                    source
+                        .reader()
+                        .check_epoch(self.leader_epoch, &LeaderWait::default())
+                        .await?;
                     // No later leader exists, so the state belongs to another log.
                     if Instant::now() >= warn_at {
                         warn_at = Instant::now() + WARNING_INTERVAL;

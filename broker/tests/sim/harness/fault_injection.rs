@@ -21,6 +21,10 @@ impl World {
         self.schedule(wait, Event::Fault);
         let fault = Fault::draw(&mut self.rng, self.brokers.len());
         self.inject(fault);
+        if let Some(second) = fault.draw_companion(&mut self.rng, self.brokers.len()) {
+            let delay = self.rng.range(1..100);
+            self.schedule(delay, Event::FaultBegins(second));
+        }
     }
 
     pub fn inject(&mut self, fault: Fault) {

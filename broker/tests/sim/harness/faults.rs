@@ -118,6 +118,20 @@ impl Fault {
         }
     }
 
+    /// A fault that strikes during the leadership transfers that this one starts.
+    pub fn draw_companion(self, rng: &mut Rng, brokers: usize) -> Option<Self> {
+        if !matches!(self, Fault::Stop { .. } | Fault::TransferLeaders { .. }) {
+            return None;
+        }
+        let broker = rng.index(brokers);
+        rng.pick(&[
+            None,
+            Some(Fault::HungDisk { broker }),
+            Some(Fault::SlowDisk { broker }),
+            Some(Fault::Stop { broker }),
+        ])
+    }
+
     /// For how long, if it is something that passes.
     pub fn lasts_ms(self, rng: &mut Rng) -> u64 {
         match self {

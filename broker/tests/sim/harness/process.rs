@@ -189,7 +189,7 @@ impl ProcessState {
             () = self.sigterm.notified() => {}
             () = cluster.lifecycle.removed() => {}
         }
-        cluster.peers.detector().set_stopping();
+        cluster.leadership.announce_shutdown();
         cluster
             .leadership
             .transfer_all(member.config.node.shutdown_timeout / 3)

@@ -227,10 +227,15 @@ async fn serve_replica(
                 .append_from(batch, Some(client), Some(transaction));
             append_in_order(connection, written).await
         }
-        Request::End { ending, .. } => {
-            Response::Ended(partition.writer().end_transaction(ending, None).await)
+        Request::End { ending, .. } => Response::Ended(
+            partition
+                .writer()
+                .end_transaction(ending, None, Default::default())
+                .await,
+        ),
+        Request::Read { request, .. } => {
+            Response::Read(partition.reader().read(request, &Default::default()).await)
         }
-        Request::Read { request, .. } => Response::Read(partition.reader().read(request).await),
         Request::Leadership { .. } => Response::Leadership(partition.leadership()),
         Request::Service(_) => Response::Down,
     }

@@ -23,7 +23,7 @@ impl World {
             to,
             is_retransmitted: matches!(
                 message,
-                Some(Message::Unary(..) | Message::Stream(_, Body::Ping(_)))
+                Some(Message::Unary(..) | Message::Stream(_, Body::Ping(_) | Body::Heartbeat(_)))
             ),
             on_answer,
         };
@@ -93,7 +93,7 @@ impl World {
                 from,
                 message,
             } => match message {
-                Message::Stream(_, Body::Ping(_)) => {}
+                Message::Stream(_, Body::Ping(_) | Body::Heartbeat(_)) => {}
                 Message::Stream(_, body) => {
                     self.installs.heard(*call, body);
                     self.trace.detail(|| {

@@ -173,7 +173,7 @@ impl OutgoingStream {
         let SimChannel { outbox, to } = self.channel.clone();
         let heartbeat = body
             .as_ref()
-            .filter(|body| matches!(body, Body::Ping(_)))
+            .filter(|body| matches!(body, Body::Ping(_) | Body::Heartbeat(_)))
             .cloned();
         let message = body.map(|body| Message::Stream(self.remote.clone(), body));
         let on_answer = Box::new(move |answer| {

@@ -32,6 +32,7 @@ pub enum Event {
     RequestEnds(u64, Option<Response>),
     Restart { broker: usize },
     Fault,
+    FaultBegins(Fault),
     FaultEnds(Fault),
 }
 
@@ -224,6 +225,8 @@ impl World {
             Event::RequestEnds(op, response) => self.end_request(op, response)?,
             Event::Restart { broker } => self.restart(broker)?,
             Event::Fault => self.next_fault(),
+            Event::FaultBegins(_) if self.is_fault_free => {}
+            Event::FaultBegins(fault) => self.inject(fault),
             Event::FaultEnds(fault) => self.end_fault(fault),
         }
         Ok(())

@@ -170,9 +170,7 @@ fn a_group_coordinator_releases_its_requests_and_their_commits_overtake_no_later
     let target = cluster.0.brokers[old].disk_id;
     let transfer = move |broker: Arc<Services>| async move {
         let partition = broker.partition(OFFSETS_TOPIC, 0).expect("a replica");
-        partition
-            .transfer_leadership(&[], move |disk| disk == target)
-            .await
+        partition.transfer_leadership(target).await
     };
     assert_eq!(cluster.call(new, transfer), Ok(()));
     cluster.advance(1_000);

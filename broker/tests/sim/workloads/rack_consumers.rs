@@ -151,7 +151,7 @@ async fn fetch(
             from: ReadFrom::AnyReplica,
             committed_only: false,
         };
-        let read = match replica.reader().read(request).await {
+        let read = match replica.reader().read(request, &Default::default()).await {
             Ok(read) => read,
             // Retention has overtaken it.
             Err(ReadError::OffsetOutOfRange { log_start, .. }) if offset < log_start => {

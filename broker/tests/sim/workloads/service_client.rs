@@ -317,7 +317,7 @@ impl ServiceClient<'_> {
             let read = broker
                 .partition(&topic, index)?
                 .reader()
-                .read(request)
+                .read(request, &Default::default())
                 .await
                 .ok();
             read.filter(|read| read.offsets.last_stable == read.offsets.high_watermark)

@@ -649,6 +649,32 @@ pub struct Ping {
     #[prost(uint64, repeated, tag = "3")]
     pub hears: ::prost::alloc::vec::Vec<u64>,
 }
+/// A ping with further facts, from feature level 18. It takes the ping's place while one of them holds.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Heartbeat {
+    #[prost(message, optional, tag = "1")]
+    pub ping: ::core::option::Option<Ping>,
+    /// The sender is shutting down. It still votes, but should lead nothing.
+    #[prost(bool, tag = "2")]
+    pub stopping: bool,
+}
+/// Asks whether the receiver could take over a group's leadership now, from feature level 18.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransferProbe {
+    #[prost(message, optional, tag = "1")]
+    pub group: ::core::option::Option<GroupId>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransferProbeResponse {
+    /// Its replica may campaign, and its disk has completed a flush that began after the probe had arrived.
+    #[prost(bool, tag = "1")]
+    pub ready: bool,
+    #[prost(bool, tag = "2")]
+    pub stopping: bool,
+    /// Its warm standby is still loading.
+    #[prost(bool, tag = "3")]
+    pub loading: bool,
+}
 /// Spreads the brokers' load, from feature level 9. The response is `Done`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Gossip {

@@ -37,6 +37,8 @@ pub struct PreVoteRound<'a> {
     pub preference: &'a [DiskId],
     pub responses: &'a [(DiskId, &'a rpc::Outlook)],
     pub disk_is_stalled: &'a dyn Fn(DiskId) -> bool,
+    /// Whether a broker, this one included, reports its shutdown in its heartbeats.
+    pub is_stopping: &'a dyn Fn(DiskId) -> bool,
 }
 
 impl PreVoteRound<'_> {
@@ -66,7 +68,10 @@ impl PreVoteRound<'_> {
         };
         let candidate = |disk, last, fresh| {
             let rank = self.preference.iter().position(|d| *d == disk);
-            Candidate::new(disk, last, fresh, rank.unwrap_or(self.preference.len()))
+            Candidate {
+                stays: !(self.is_stopping)(disk),
+                ..Candidate::new(disk, last, fresh, rank.unwrap_or(self.preference.len()))
+            }
         };
         let mut tally = PreVoteTally::new(candidate(self.disk, self.own.last, self.own.fresh));
         for (disk, response) in self.responses.iter().filter(|(_, r)| grants_pre_vote(r)) {
@@ -96,11 +101,12 @@ pub fn election_intervened(before: &Outlook, now: &Outlook) -> bool {
     now.leads || now.term != before.term || (now.leader.is_some() && now.leader != before.leader)
 }
 
-/// The greatest campaigns first: the longest log, then a replica that has written since it was opened, then the
-/// preferred order.
+/// The greatest campaigns first: the longest log, then a broker that is not stopping, then a replica that has written since
+/// it was opened, then the preferred order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     last: (u64, u64),
+    stays: bool,
     is_warm: bool,
     preference: Reverse<usize>,
     disk: DiskId,
@@ -110,6 +116,7 @@ impl Candidate {
     fn new(disk: DiskId, last: (u64, u64), fresh: bool, preference: usize) -> Self {
         Self {
             last,
+            stays: true,
             is_warm: !fresh,
             preference: Reverse(preference),
             disk,
@@ -233,6 +240,18 @@ mod tests {
     }
 
     #[test]
+    fn a_stopping_broker_goes_first_only_with_the_longest_log() {
+        let stopping = |last| Candidate {
+            stays: false,
+            ..Candidate::new(1, last, false, 0)
+        };
+        let other = Candidate::new(2, (3, 9), true, 1);
+        assert_eq!(position(&[other, stopping((3, 9))]), Some(0));
+        assert_eq!(position(&[stopping((3, 9)), other]), Some(1));
+        assert_eq!(position(&[stopping((3, 10)), other]), Some(0));
+    }
+
+    #[test]
     fn a_longer_log_grants_no_vote_and_a_learner_does_not_campaign() {
         let own = Candidate::new(1, (3, 9), false, 1);
         let longer = Candidate::new(2, (3, 10), false, 0);
@@ -329,6 +348,7 @@ mod tests {
             preference: &[1, 2, 3],
             responses: &[(2, &voter(0)), (3, &third)],
             disk_is_stalled: &|disk| disk == 3 && is_stalled,
+            is_stopping: &|_| false,
         };
         let began = Instant::now();
         let mut timer = ElectionTimer::new(0, began);

@@ -276,6 +276,7 @@ mod tests {
         assert!(!after(20).next(false).is_reported());
 
         let [healthy, slow] = [false, true].map(|disk_is_slow| PeerHealth {
+            is_stopping: false,
             sends_heartbeats: true,
             grants_lease: false,
             disk_is_slow,

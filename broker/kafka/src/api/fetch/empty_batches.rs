@@ -6,7 +6,9 @@
 use bytes::Bytes;
 use logd_cluster::MIRROR_CLIENT_ID;
 use logd_proto::record_batch::BatchHeader;
-use logd_replication::partition::{Partition, ReadError, ReadOutcome, ReadRequest, RecordBatches};
+use logd_replication::partition::{
+    LeaderWait, Partition, ReadError, ReadOutcome, ReadRequest, RecordBatches,
+};
 
 /// How many further reads one fetch of a partition spends on skipping empty batches.
 const SKIPPING_READS_MAX: usize = 64;
@@ -16,14 +18,17 @@ pub(super) async fn read_records(
     partition: &Partition,
     request: ReadRequest,
     client_id: Option<&str>,
+    wait: &LeaderWait,
 ) -> Result<ReadOutcome, ReadError> {
-    let mut outcome = partition.reader().read(request).await?;
+    let mut outcome = partition.reader().read(request, wait).await?;
     // A mirror must assume that a gap in an open transaction was its marker.
     if client_id == Some(MIRROR_CLIENT_ID) {
         return Ok(outcome);
     }
     match remove_empty(&mut outcome) {
-        Some(last) if outcome.bytes == 0 => Box::pin(skip(partition, request, outcome, last)).await,
+        Some(last) if outcome.bytes == 0 => {
+            Box::pin(skip(partition, request, outcome, last, wait)).await
+        }
         _ => Ok(outcome),
     }
 }
@@ -40,10 +45,11 @@ async fn skip(
     mut request: ReadRequest,
     mut outcome: ReadOutcome,
     mut last: (BatchHeader, Bytes),
+    wait: &LeaderWait,
 ) -> Result<ReadOutcome, ReadError> {
     for _ in 0..SKIPPING_READS_MAX {
         request.offset = last.0.next_offset();
-        outcome = partition.reader().read(request).await?;
+        outcome = partition.reader().read(request, wait).await?;
         match remove_empty(&mut outcome) {
             _ if outcome.bytes > 0 => return Ok(outcome),
             Some(later) => last = later,

@@ -11,7 +11,7 @@ use logd_base::metrics::{self, TopicTraffic};
 use logd_proto::ErrorCode;
 use logd_proto::fetch::{FetchPartition, FetchPartitionResponse, FetchRequest};
 use logd_replication::partition::{
-    Partition, PendingDownload, ReadConditions, ReadFrom, ReadRequest, ServedBy,
+    LeaderWait, Partition, PendingDownload, ReadConditions, ReadFrom, ReadRequest, ServedBy,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -157,6 +157,8 @@ impl<'a> FetchReader<'a> {
         };
         // A new resolver for each read: a session, or a wait, may last longer than a permission.
         let mut resolver = TopicResolver::new(self.services, self.context, TopicAccess::Fetch);
+        // One for each read: a long poll may need a confirmation much later.
+        let (wait, mut confirms_all) = (LeaderWait::default(), false);
         let (mut resolved, mut reads) = (None, 0);
         for requested in &fetch.partitions {
             if let Some((token, result)) = previous.next_if(|(token, _)| *token == requested.token)
@@ -167,6 +169,10 @@ impl<'a> FetchReader<'a> {
                 continue;
             }
             reads += 1;
+            if !confirms_all && wait.has_needed_confirmation() {
+                confirms_all = true;
+                self.begin_confirmations(&mut resolver, fetch);
+            }
             resolved.take_if(|(topic, _)| *topic != &requested.topic);
             let (_, topic) = resolved.get_or_insert_with(|| {
                 (
@@ -182,7 +188,7 @@ impl<'a> FetchReader<'a> {
             {
                 Ok(partition) => {
                     partition.reader().subscribe(&fetch.ready, requested.token);
-                    self.read_partition(partition, &requested.partition, &mut results)
+                    self.read_partition(partition, &requested.partition, &wait, &mut results)
                         .await
                 }
                 Err(code) => FetchPartitionResponse::failed(index, code),
@@ -202,6 +208,20 @@ impl<'a> FetchReader<'a> {
         }
         metrics::fetch_partitions_read(reads);
         results
+    }
+
+    /// A leader's first read in a term needs a round trip to its majority, and those of all partitions can overlap.
+    fn begin_confirmations(&self, resolver: &mut TopicResolver<'_>, fetch: &FetchContext) {
+        let mut resolved = None;
+        for requested in &fetch.partitions {
+            resolved.take_if(|(topic, _)| *topic != &requested.topic);
+            let resolve = || (&requested.topic, self.resolve(resolver, &requested.topic));
+            if let (_, Ok(topic)) = resolved.get_or_insert_with(resolve)
+                && let Ok(replica) = topic.get(requested.partition.partition)
+            {
+                replica.lease().begin_confirmation();
+            }
+        }
     }
 
     /// Authorizes the read of a topic, and finds its replicas.
@@ -238,6 +258,7 @@ impl<'a> FetchReader<'a> {
         &self,
         partition: &Partition,
         requested: &FetchPartition,
+        wait: &LeaderWait,
         results: &mut ReadResults,
     ) -> FetchPartitionResponse {
         let failed = |code| FetchPartitionResponse::failed(requested.partition, code);
@@ -263,7 +284,7 @@ impl<'a> FetchReader<'a> {
             committed_only: self.committed_only,
         };
         let client_id = self.context.client_id.as_deref();
-        let outcome = match empty_batches::read_records(partition, request, client_id).await {
+        let outcome = match empty_batches::read_records(partition, request, client_id, wait).await {
             Ok(outcome) => outcome,
             Err(error) => return failed(errors::read(&error)),
         };

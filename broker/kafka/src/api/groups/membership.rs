@@ -314,8 +314,7 @@ mod tests {
             api,
             version,
             request_bytes: 100,
-            handshake_version: None,
-            software: crate::api::ClientSoftware::Other,
+            quirks: Default::default(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Waits for the batches of one request. Unless one fails or is deferred, the connection wakes once for all of them.
 
 use super::error::ProduceError;
+use crate::api::ClientQuirks;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use logd_base::metrics::TopicTraffic;
@@ -112,7 +113,7 @@ pub(super) struct PendingBatch {
     pub appended: Option<Appended>,
     /// The client waits for as many replicas as the topic wants.
     pub for_all: bool,
-    pub is_franz_go: bool,
+    pub quirks: ClientQuirks,
 }
 
 impl PendingBatch {
@@ -135,7 +136,7 @@ impl PendingBatch {
                 ..ProducePartitionResponse::appended(index, base_offset, log_start)
             },
             Err(error) => {
-                ProduceError::append_failed(&error, version, self.is_franz_go).into_response(index)
+                ProduceError::append_failed(&error, version, self.quirks).into_response(index)
             }
         }
     }

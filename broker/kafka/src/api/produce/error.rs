@@ -1,5 +1,6 @@
 //! Why a partition's batch is rejected, and the response that says so.
 
+use crate::api::ClientQuirks;
 use crate::api::errors;
 use logd_proto::api::served::ApiKey;
 use logd_proto::produce::{ProducePartitionResponse, RecordError};
@@ -33,10 +34,11 @@ impl ProduceError {
         Self::new(ErrorCode::UnknownServerError, &error.to_string())
     }
 
-    pub fn append_failed(error: &AppendError, version: i16, is_franz_go: bool) -> Self {
+    pub fn append_failed(error: &AppendError, version: i16, quirks: ClientQuirks) -> Self {
         let code = match error {
-            // After other errors franz-go retries only with new metadata, which it fetches at most every 5 s.
-            AppendError::RetryInOrder { .. } if is_franz_go => ErrorCode::RequestTimedOut,
+            AppendError::RetryInOrder { .. } if quirks.retries_only_with_new_metadata => {
+                ErrorCode::RequestTimedOut
+            }
             _ => errors::understood(ApiKey::Produce, version, errors::append(error)),
         };
         Self::new(code, &error.to_string())

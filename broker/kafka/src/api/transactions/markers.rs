@@ -13,7 +13,7 @@ use logd_proto::messages::write_txn_markers_response::{
 };
 use logd_proto::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use logd_proto::{ErrorCode, message};
-use logd_replication::partition::MarkerRequest;
+use logd_replication::partition::{LeaderWait, MarkerRequest};
 use std::sync::Arc;
 
 pub async fn write_markers(
@@ -26,8 +26,9 @@ pub async fn write_markers(
     let level = admitted(&services).err().map(|(code, _)| code);
     let refused = level.or((!may).then(|| denied(Kind::Cluster)));
     let mut markers = Vec::with_capacity(request.markers.len());
+    let wait = Arc::<LeaderWait>::default();
     for marker in request.markers {
-        markers.push(one(&services, &context, marker, refused).await);
+        markers.push(one(&services, &context, marker, refused, &wait).await);
     }
     message!(WriteTxnMarkersResponse { markers })
 }
@@ -37,6 +38,7 @@ async fn one(
     context: &Context,
     marker: WritableTxnMarker,
     refused: Option<ErrorCode>,
+    wait: &Arc<LeaderWait>,
 ) -> WritableTxnMarkerResult {
     let ending = MarkerRequest {
         producer_id: marker.producer_id,
@@ -60,7 +62,7 @@ async fn one(
         for partition_index in topic.partition_indexes {
             let code = match resolved {
                 Err(code) => code,
-                Ok(topic) => end(services, topic, partition_index, ending).await,
+                Ok(topic) => end(services, topic, partition_index, ending, wait.clone()).await,
             };
             let error_code = told(code);
             partitions.push(message!(WritableTxnMarkerPartitionResult {
@@ -79,7 +81,13 @@ async fn one(
     })
 }
 
-async fn end(services: &Services, topic: &Topic, index: i32, ending: MarkerRequest) -> ErrorCode {
+async fn end(
+    services: &Services,
+    topic: &Topic,
+    index: i32,
+    ending: MarkerRequest,
+    wait: Arc<LeaderWait>,
+) -> ErrorCode {
     let partition = match services.partition_of(topic, index) {
         Ok(partition) => partition,
         Err(code) => return code,
@@ -91,6 +99,6 @@ async fn end(services: &Services, topic: &Topic, index: i32, ending: MarkerReque
             Err(_) => ErrorCode::NotLeaderOrFollower,
         };
     }
-    let ended = partition.writer().end_transaction(ending, None).await;
+    let ended = partition.writer().end_transaction(ending, None, wait).await;
     ended.map_or_else(|error| errors::append(&error), |()| ErrorCode::None)
 }

@@ -37,7 +37,10 @@ async fn dirty_partition() -> (tempfile::TempDir, Arc<Partition>) {
 async fn compaction_succeeds_after_delete_records() {
     for (start, left) in [(1, &[12, 1][..]), (3, &[12, 1]), (6, &[1]), (7, &[])] {
         let (_dir, partition) = dirty_partition().await;
-        partition.delete_records(start).await.unwrap();
+        partition
+            .delete_records(start, &Default::default())
+            .await
+            .unwrap();
         partition.cleaner().move_snapshot(DIRT.to).await.unwrap();
         partition
             .cleaner()
@@ -79,7 +82,10 @@ async fn compaction_stays_below_a_replay_cursor_and_delete_records_clears_it() {
     let outcome = compact(&registry, &partition, DIRT, &watch::channel(SETTINGS).1, 0).await;
     assert!(matches!(outcome, Err(RunError::Stopped)), "{outcome:?}");
 
-    partition.delete_records(1).await.unwrap();
+    partition
+        .delete_records(1, &Default::default())
+        .await
+        .unwrap();
     assert_eq!(cursor.position(), None);
 }
 
@@ -87,7 +93,10 @@ async fn compaction_stays_below_a_replay_cursor_and_delete_records_clears_it() {
 async fn deleting_a_segment_during_compaction_stops_the_run_without_failing_it() {
     let (_dir, partition) = dirty_partition().await;
     partition.cleaner().move_snapshot(DIRT.to).await.unwrap();
-    partition.delete_records(3).await.unwrap();
+    partition
+        .delete_records(3, &Default::default())
+        .await
+        .unwrap();
     let delete_files = || {
         partition
             .replica
@@ -111,7 +120,10 @@ async fn deleting_a_segment_during_compaction_stops_the_run_without_failing_it()
 #[tokio::test]
 async fn a_later_marker_is_not_taken_for_one_that_was_deleted_during_a_fetch() {
     let (_dir, partition) = dirty_partition().await;
-    partition.delete_records(3).await.unwrap();
+    partition
+        .delete_records(3, &Default::default())
+        .await
+        .unwrap();
     partition.cleaner().move_snapshot(DIRT.to).await.unwrap();
     let lookup = partition
         .reader()

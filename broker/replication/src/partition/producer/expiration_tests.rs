@@ -305,6 +305,10 @@ async fn a_promoted_mirror_keeps_no_epoch_of_the_transactions_that_it_aborts() {
     }
     records(&leader, 7, 0, &[3]).await;
     let abort = leader.first_open().unwrap().abort(0);
-    leader.writer().end_transaction(abort, None).await.unwrap();
+    leader
+        .writer()
+        .end_transaction(abort, None, Default::default())
+        .await
+        .unwrap();
     assert_eq!(leader.producers(), 1, "a local producer stays");
 }

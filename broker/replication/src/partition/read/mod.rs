@@ -18,6 +18,7 @@ pub(super) use original::find_original;
 pub(super) use outcomes::AbortedRanges;
 pub use remote::{PendingDownload, RemoteBatches, RemoteLog, RemoteRead, RemoteStorage, TimeQuery};
 
+use super::leader_wait::LeaderWait;
 use super::lease::LeaderLease;
 use super::replica::{LocalReplica, LogOffsets};
 use super::subscribers::ReadyQueue;
@@ -45,7 +46,7 @@ pub struct EpochEnd {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadFrom {
     Leader,
-    /// Also a follower, up to what it knows to be committed (KIP-392).
+    /// Also a follower, up to what it knows to be committed (KIP-392). Only the leader reports an offset beyond the log's end.
     AnyReplica,
     /// Also a follower, for a client that takes it for the leader. Only the leader reports an offset as out of range or a read
     /// as failed, and reads from the bucket.
@@ -197,15 +198,15 @@ impl LogReader {
     ///
     /// # Errors
     /// Fencing and leadership errors (KIP-320).
-    pub async fn check_epoch(&self, found: i32) -> Result<(), ReadError> {
+    pub async fn check_epoch(&self, found: i32, wait: &LeaderWait) -> Result<(), ReadError> {
         if self.confirmed_epoch(found).is_some() {
             return Ok(());
         }
-        self.lease.wait_for_epoch(found).await;
+        self.lease.wait_for_epoch(found, wait).await;
         let leadership = self.replica.leadership();
         let current = leadership.epoch;
         fence(found, current)?;
-        if !self.lease.confirm().await {
+        if !self.lease.confirm(wait).await {
             return Err(ReadError::NotLeader {
                 leader: leadership.leader,
                 epoch: current,
@@ -270,11 +271,15 @@ impl LogReader {
     ///
     /// # Errors
     /// Leadership and fencing, an offset outside the log, or a damaged or unreadable file.
-    pub async fn read(&self, request: ReadRequest) -> Result<ReadOutcome, ReadError> {
+    pub async fn read(
+        &self,
+        request: ReadRequest,
+        wait: &LeaderWait,
+    ) -> Result<ReadOutcome, ReadError> {
         // A request can name thousands of partitions, and `check_role` takes locks and reads the clock.
         let by = match self.confirmed_epoch(request.current_leader_epoch) {
             Some(_) => ServedBy::Leader,
-            None => self.check_role(&request).await?,
+            None => self.check_role(&request, wait).await?,
         };
         let refers_to_leader = by == ServedBy::Follower && request.from == ReadFrom::FormerLeader;
         if refers_to_leader && self.is_remote(request.offset) {
@@ -282,15 +287,28 @@ impl LogReader {
         }
         match self.read_below_high_watermark(request, by).await {
             Err(_) if refers_to_leader => Err(self.not_leader()),
+            // The offset may be committed, and Metadata may already name this follower as the leader.
+            Err(ReadError::OffsetOutOfRange {
+                offset, log_end, ..
+            }) if by == ServedBy::Follower && offset > log_end => Err(self.not_leader()),
             outcome => outcome,
         }
     }
 
     /// The role in which this replica may serve the request.
-    async fn check_role(&self, request: &ReadRequest) -> Result<ServedBy, ReadError> {
-        if request.from == ReadFrom::FormerLeader && !self.replica.raft.is_serving() {
+    async fn check_role(
+        &self,
+        request: &ReadRequest,
+        wait: &LeaderWait,
+    ) -> Result<ServedBy, ReadError> {
+        let expects_leader = match request.from {
+            ReadFrom::Leader => false,
+            ReadFrom::FormerLeader => true,
+            ReadFrom::AnyReplica => request.current_leader_epoch > self.replica.leadership().epoch,
+        };
+        if expects_leader && !self.replica.raft.is_serving() {
             self.lease
-                .wait_for_epoch(request.current_leader_epoch)
+                .wait_for_epoch(request.current_leader_epoch, wait)
                 .await;
         }
         let by = match request.from {
@@ -300,7 +318,7 @@ impl LogReader {
         };
         match by {
             ServedBy::Follower => self.check_follower(request.current_leader_epoch)?,
-            ServedBy::Leader => self.check_epoch(request.current_leader_epoch).await?,
+            ServedBy::Leader => self.check_epoch(request.current_leader_epoch, wait).await?,
         }
         Ok(by)
     }

@@ -2,6 +2,7 @@
 
 use super::activity::WriteStage;
 use super::{LogWriter, WRITE_TIMEOUT};
+use crate::partition::LeaderWait;
 use crate::partition::append_error::AppendError;
 use crate::partition::producer::{MarkerCheck, MarkerRequest};
 use crate::raft::{Pending, Proposal};
@@ -45,13 +46,14 @@ impl LogWriter {
         self: &Arc<Self>,
         request: MarkerRequest,
         term: Option<u64>,
+        wait: Arc<LeaderWait>,
     ) -> Result<(), AppendError> {
         let (writer, deadline) = (self.clone(), Instant::now() + WRITE_TIMEOUT);
         let task = tokio::spawn(async move {
             let timed_out = |_| AppendError::Unknown;
             let guard = MarkerGuard::acquire(&writer, request.producer_id);
             let _guard = timeout_at(deadline, guard).await.map_err(timed_out)?;
-            let proposed = timeout_at(deadline, writer.propose_marker(&request, term)).await;
+            let proposed = timeout_at(deadline, writer.propose_marker(&request, term, &wait)).await;
             if let Some(pending) = proposed.map_err(timed_out)?? {
                 // The guard outlives the deadline, or a batch of this transaction could follow its marker. The outcome is
                 // known at the latest when the next leader's log arrives, or the group stops.
@@ -72,11 +74,12 @@ impl LogWriter {
         &self,
         request: &MarkerRequest,
         required_term: Option<u64>,
+        wait: &LeaderWait,
     ) -> Result<Option<Pending>, AppendError> {
         loop {
             let changed = self.replica.progress.recheck.notified();
             let lock = self.lock_appends().await;
-            let term = self.write_term().await?;
+            let term = self.write_term(wait).await?;
             if required_term.is_some_and(|required| required != term) {
                 return Err(self.not_leader());
             }
@@ -102,7 +105,7 @@ impl LogWriter {
                 MarkerCheck::NotNeeded => {
                     drop(lock);
                     // A deposed leader does not know of the transactions that have begun since.
-                    return match self.lease.confirm().await {
+                    return match self.lease.confirm(wait).await {
                         true => Ok(None),
                         false => Err(self.not_leader()),
                     };

@@ -5,6 +5,7 @@
 
 use super::activity::WriteStage;
 use super::{LogWriter, WRITE_TIMEOUT};
+use crate::partition::LeaderWait;
 use crate::partition::append_error::AppendError;
 use crate::partition::replica::MirrorPhase;
 use crate::partition::state::{MIRROR_END, MIRROR_SKIP, PartitionState};
@@ -143,7 +144,9 @@ impl MirrorLog<'_> {
             first_open().filter(|open| Some(open.first_offset) < replica.progress.mirror_end())
         {
             let abort = open.abort(replica.raft.with_owner(PartitionState::now_ms));
-            self.0.end_transaction(abort, None).await?;
+            self.0
+                .end_transaction(abort, None, Default::default())
+                .await?;
             if first_open() == Some(open) {
                 return Err(AppendError::AwaitsPromotion);
             }
@@ -156,7 +159,7 @@ impl MirrorLog<'_> {
         let _waiting = writer.activity.waiting_write(WriteStage::Proposed);
         let committed = async {
             let lock = writer.lock_appends().await;
-            let term = writer.write_term().await?;
+            let term = writer.write_term(&LeaderWait::default()).await?;
             // An earlier leader's end is applied by now, and this broker proposes one only once it has seen the promotion.
             if !is_end && (!self.is_mirroring() || self.phase() == Some(MirrorPhase::Promoted)) {
                 return Err(AppendError::MirrorMoved);

@@ -21,6 +21,7 @@ pub use stall::WriteProgress;
 pub(super) use state::WriteState;
 
 use super::append_error::AppendError;
+use super::leader_wait::LeaderWait;
 use super::lease::LeaderLease;
 use super::producer::{
     BatchSequence, BatchSource, CommittedState, ProducerSequencer, RetryBehavior, SequenceCheck,
@@ -130,7 +131,8 @@ impl LogWriter {
         producer: Option<ProducerConnection>,
         verifier: Option<PartitionVerifier>,
     ) -> Result<PendingAppend, AppendError> {
-        self.append_with(batch, producer, verifier, &AdmissionCache::default())
+        let (cache, wait) = (AdmissionCache::default(), LeaderWait::default());
+        self.append_with(batch, producer, verifier, &cache, &wait)
             .await
     }
 
@@ -144,6 +146,7 @@ impl LogWriter {
         producer: Option<ProducerConnection>,
         verifier: Option<PartitionVerifier>,
         cache: &AdmissionCache,
+        wait: &LeaderWait,
     ) -> Result<PendingAppend, AppendError> {
         let request = AppendRequest {
             source: batch.source(producer.map(|p| p.connection)),
@@ -156,7 +159,7 @@ impl LogWriter {
         };
         let queued = tokio::select! {
             biased;
-            queued = self.enqueue(&request, cache) => queued,
+            queued = self.enqueue(&request, cache, wait) => queued,
             // Proposing is the last step, so a batch that is aborted here was not proposed.
             () = self.writes_aborted() => Err(self.not_leader()),
         };
@@ -167,6 +170,7 @@ impl LogWriter {
         self: &Arc<Self>,
         request: &AppendRequest,
         cache: &AdmissionCache,
+        wait: &LeaderWait,
     ) -> Result<PendingAppend, AppendError> {
         if !MirrorLog(self).is_writable() {
             Box::pin(MirrorLog(self).finish()).await?;
@@ -178,7 +182,16 @@ impl LogWriter {
         if !has_capacity {
             Box::pin(self.check_capacity(bytes)).await?;
         }
-        let _lock = self.lock_appends().await;
+        let _lock = match self.append_lock.try_lock() {
+            Ok(lock) => lock,
+            Err(_) => {
+                // The lock's holder may wait for an election too, and this request's wait must not begin after that one.
+                if !replica.raft.is_serving() {
+                    Box::pin(self.lease.wait_for_election(wait)).await;
+                }
+                self.lock_appends().await
+            }
+        };
         let checked = match self.propose_now(request, cache)? {
             FastPath::Proposed(pending) => {
                 return Ok(PendingAppend(self.proposed(request.source, pending)));
@@ -187,7 +200,7 @@ impl LogWriter {
             FastPath::Unchecked => None,
         };
         // Boxed, to keep the future of every batch small.
-        Box::pin(self.enqueue_slow(request, checked)).await
+        Box::pin(self.enqueue_slow(request, checked, wait)).await
     }
 
     /// Checks, proposes and records a batch while it locks the write state once. The caller holds the append lock.
@@ -232,11 +245,12 @@ impl LogWriter {
         self: &Arc<Self>,
         request: &AppendRequest,
         checked: Option<(u64, SequenceCheck)>,
+        wait: &LeaderWait,
     ) -> Result<PendingAppend, AppendError> {
         let (term, check) = match checked {
             Some(checked) => checked,
             None => {
-                let term = self.write_term().await?;
+                let term = self.write_term(wait).await?;
                 self.check_replicas(request.acks_all)?;
                 (term, self.check_sequence(request, term))
             }
@@ -395,7 +409,7 @@ impl LogWriter {
             }
             let lock = self.lock_appends().await;
             let role = self.replica.raft.role();
-            if !role.serving || !self.lease.can_lead() {
+            if !role.serving || !self.lease.can_lead() || self.lease.is_transferring() {
                 return Err(self.not_leader());
             }
             let check = self.check_sequence(&request, role.term);
@@ -444,7 +458,7 @@ impl LogWriter {
                 self.check_capacity(batch.bytes.len()).await?;
             }
             let lock = self.lock_appends().await;
-            let term = self.write_term().await?;
+            let term = self.write_term(&LeaderWait::default()).await?;
             if self.replica.epoch_of(term) != epoch {
                 return Err(self.not_leader());
             }
@@ -518,8 +532,8 @@ impl LogWriter {
         relieved.map(drop).map_err(|_| AppendError::Overloaded)
     }
 
-    async fn write_term(&self) -> Result<u64, AppendError> {
-        let term = self.lease.write_term().await;
+    async fn write_term(&self, wait: &LeaderWait) -> Result<u64, AppendError> {
+        let term = self.lease.write_term(wait).await;
         term.ok_or_else(|| self.not_leader())
     }
 

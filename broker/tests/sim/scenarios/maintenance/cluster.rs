@@ -38,6 +38,10 @@ impl ScriptedCluster {
 
     /// With `has_racks`, each broker is in a rack of its own.
     pub fn with_seed(seed: u64, brokers: usize, has_racks: bool) -> Self {
+        Self::at_level(seed, brokers, has_racks, None)
+    }
+
+    pub fn at_level(seed: u64, brokers: usize, has_racks: bool, level_max: Option<u32>) -> Self {
         let mut world = World::empty(seed);
         (world.is_unobserved, world.has_load_reports) = (true, true);
         for number in 0..brokers {
@@ -45,6 +49,9 @@ impl ScriptedCluster {
             broker
                 .settings
                 .extend(has_racks.then(|| ("node.rack", format!("r{number}"))));
+            broker
+                .settings
+                .extend(level_max.map(|level| ("node.feature_level_max", level.to_string())));
             (broker.has_tiny_key_map, broker.inline_bytes_max) = (false, usize::MAX);
             broker
                 .settings

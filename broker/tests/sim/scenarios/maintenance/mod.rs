@@ -3,6 +3,7 @@
 mod cluster;
 mod lasting_faults;
 mod restarts;
+mod transfers;
 
 use crate::harness::broker::DISK_BYTES;
 use cluster::ScriptedCluster;
@@ -170,7 +171,11 @@ fn a_full_follower_sends_its_consumers_to_the_leader() {
             committed_only: false,
         };
         cluster.call(2, |_| async move {
-            replica.reader().read(request).await.map(|read| read.bytes)
+            replica
+                .reader()
+                .read(request, &Default::default())
+                .await
+                .map(|read| read.bytes)
         })
     };
     cluster.produce(&orders, 100, 200);

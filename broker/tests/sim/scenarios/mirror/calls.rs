@@ -190,7 +190,12 @@ impl Call {
                 from: ReadFrom::AnyReplica,
                 committed_only,
             };
-            let Ok(read) = self.replica.reader().read(request).await else {
+            let Ok(read) = self
+                .replica
+                .reader()
+                .read(request, &Default::default())
+                .await
+            else {
                 return Ok(());
             };
             let next = check_read(

@@ -251,10 +251,7 @@ impl Scenario {
             (29, _) => call.consume(self.scan_ends[index]).boxed(),
             (30..33, Some(to)) if writes => Box::pin(async move {
                 // A later call repeats it.
-                let _ = call
-                    .replica
-                    .transfer_leadership(&[], |disk| disk == DISKS[to])
-                    .await;
+                let _ = call.replica.transfer_leadership(DISKS[to]).await;
                 Ok(())
             }),
             _ => return,

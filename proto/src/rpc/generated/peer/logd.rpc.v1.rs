@@ -7,7 +7,7 @@ pub struct Envelope {
     pub id: u64,
     #[prost(
         oneof = "envelope::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 40, 30, 31, 45, 46, 32, 50, 51"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 40, 30, 31, 45, 46, 32, 50, 51, 60, 61, 62"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
@@ -75,6 +75,12 @@ pub mod envelope {
         CreditRequest(crate::rpc::v1::CreditRequest),
         #[prost(message, tag = "51")]
         CreditResponse(crate::rpc::v1::CreditResponse),
+        #[prost(message, tag = "60")]
+        Heartbeat(crate::rpc::v1::Heartbeat),
+        #[prost(message, tag = "61")]
+        TransferProbe(crate::rpc::v1::TransferProbe),
+        #[prost(message, tag = "62")]
+        TransferProbeResponse(crate::rpc::v1::TransferProbeResponse),
     }
 }
 /// Generated client implementations.

@@ -1,0 +1,164 @@
+//! Finds out whether a follower could take over a leadership now, and answers that question for peers.
+//!
+//! The failure detector does not prove it. A peer counts as alive through 1.5 s of packet loss, the two directions of a link
+//! reconnect independently, and heartbeats report a paused disk only after seconds.
+
+use super::manager::LeadershipManager;
+use super::policy::transfer::Readiness;
+use crate::metadata::level::FeatureLevel;
+use crate::metadata::machine::METADATA_TOPIC;
+use futures_util::future::BoxFuture;
+use logd_proto::Uuid;
+use logd_proto::rpc::peer::envelope::Body;
+use logd_proto::rpc::v1 as rpc;
+use logd_replication::partition::StandbyState;
+use logd_replication::raft::{CAUGHT_UP_WITHIN, DiskId, Members, ProposeError};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// How long a follower may take to become ready.
+pub(super) const PROBE_TIMEOUT: Duration = CAUGHT_UP_WITHIN;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Peers send a heartbeat every 200 ms. An older one indicates that the peer's connection is stalled.
+const HEARTBEAT_AGE_MAX: Duration = Duration::from_millis(500);
+
+/// A peer that does not describe its standby in this time is judged by its log alone.
+const STANDBY_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A partition's group or the metadata's, on its leader.
+pub(super) struct LedGroup<'a> {
+    pub id: rpc::GroupId,
+    /// They include the followers' progress only while this replica leads.
+    pub members: &'a (dyn Fn() -> Members + Sync),
+    /// The assigned replicas, the preferred leader first.
+    pub preference: Vec<DiskId>,
+    /// A successor without a warm standby would interrupt a service that this broker can provide.
+    pub has_standby: bool,
+}
+
+impl LeadershipManager {
+    /// Probes a follower, once it has the log up to `last_index`, until the result is not pending.
+    ///
+    /// # Errors
+    /// If this replica stops leading.
+    pub(super) fn await_readiness<'a>(
+        &'a self,
+        group: &'a LedGroup<'a>,
+        follower: DiskId,
+        last_index: u64,
+    ) -> BoxFuture<'a, Result<Readiness, ProposeError>> {
+        let connection = self.detector.connection(follower);
+        Box::pin(async move {
+            loop {
+                // The match index is from before a restart, and a broker answers its peers before it serves clients.
+                if connection.is_some() && self.detector.connection(follower) != connection {
+                    return Ok(Readiness::Disconnected);
+                }
+                let members = (group.members)();
+                if members.sync.is_empty() {
+                    return Err(ProposeError::NotLeader { leader: None });
+                }
+                // Our connection carries the probe, and the follower's will carry its vote request.
+                if members.matched.get(&follower) >= Some(&last_index)
+                    && self
+                        .detector
+                        .has_heartbeat_within(follower, HEARTBEAT_AGE_MAX)
+                {
+                    match self.probe(group, follower).await {
+                        Readiness::Pending => {}
+                        decided => return Ok(decided),
+                    }
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        })
+    }
+
+    async fn probe(&self, group: &LedGroup<'_>, peer: DiskId) -> Readiness {
+        if self.metadata.view().features < FeatureLevel::TRANSFER_PROBE {
+            return self.probe_without_flush(group, peer).await;
+        }
+        let request = Body::TransferProbe(rpc::TransferProbe {
+            group: Some(group.id.clone()),
+        });
+        match self.peers.request(peer, request, PROBE_TIMEOUT).await {
+            Ok(Body::TransferProbeResponse(response)) => match response {
+                _ if response.stopping => Readiness::Stopping,
+                _ if !response.ready => Readiness::Pending,
+                _ if response.loading && group.has_standby => Readiness::Loading,
+                _ => Readiness::Ready,
+            },
+            _ => Readiness::Pending,
+        }
+    }
+
+    /// Asks what builds below feature level 18 can tell, each question from its own level.
+    async fn probe_without_flush(&self, group: &LedGroup<'_>, peer: DiskId) -> Readiness {
+        let level = self.metadata.view().features;
+        // A broker that is starting has not opened its replicas yet, and would ignore the transfer.
+        if level >= FeatureLevel::TWO_REPLICAS {
+            let groups = vec![group.id.clone()];
+            let request = Body::ReplicaStatusRequest(rpc::ReplicaStatusRequest { groups });
+            match self.peers.request(peer, request, PROBE_TIMEOUT).await {
+                Ok(Body::ReplicaStatusResponse(r)) if r.statuses.iter().any(|s| s.votes) => {}
+                _ => return Readiness::Pending,
+            }
+        }
+        let is_loading = group.has_standby && level >= FeatureLevel::TREE && {
+            let request = Body::StandbyRequest(rpc::StandbyRequest {
+                topic_id: group.id.topic_id.clone(),
+                partition: group.id.partition,
+            });
+            let response = self.peers.request(peer, request, STANDBY_TIMEOUT).await;
+            matches!(response, Ok(Body::StandbyResponse(standby)) if standby.loading)
+        };
+        // A pre-vote about no groups has no effect, and only a stopping broker refuses it.
+        let request = Body::Orphans(rpc::Orphans {
+            disk: self.metadata.disk(),
+            groups: Vec::new(),
+        });
+        match self.peers.request(peer, request, PROBE_TIMEOUT).await {
+            Ok(Body::Outlooks(_)) if is_loading => Readiness::Loading,
+            Ok(Body::Outlooks(_)) => Readiness::Ready,
+            Ok(Body::Done(_)) => Readiness::Stopping,
+            _ => Readiness::Pending,
+        }
+    }
+
+    pub(crate) async fn handle_probe(
+        &self,
+        request: rpc::TransferProbe,
+    ) -> rpc::TransferProbeResponse {
+        let group = request.group.unwrap_or_default();
+        let topic = <[u8; 16]>::try_from(&group.topic_id[..]).ok();
+        let replica = topic.and_then(|topic| {
+            self.registry
+                .get(&Uuid::from_bytes(topic), group.partition as i32)
+        });
+        let replica = replica.filter(|replica| replica.generation() == group.generation);
+        let flushed = async {
+            match &replica {
+                // Further writes would only pile up.
+                _ if self.detector.is_stopping() || self.detector.own_disk_is_stalled() => false,
+                Some(replica) => replica.raft().proves_flush().await,
+                None => topic == Some(METADATA_TOPIC) && self.metadata.group.proves_flush().await,
+            }
+        };
+        rpc::TransferProbeResponse {
+            ready: timeout(PROBE_TIMEOUT, flushed).await.unwrap_or(false),
+            stopping: self.detector.is_stopping(),
+            loading: replica.is_some_and(|r| r.standby_state() == StandbyState::Loading),
+        }
+    }
+
+    pub(crate) fn describe_standby(&self, request: &rpc::StandbyRequest) -> rpc::StandbyResponse {
+        let topic = <[u8; 16]>::try_from(&request.topic_id[..]).map(Uuid::from_bytes);
+        let replica = |topic| self.registry.get(&topic, request.partition as i32);
+        let state = topic.ok().and_then(replica).map(|p| p.standby_state());
+        rpc::StandbyResponse {
+            loading: state == Some(StandbyState::Loading),
+        }
+    }
+}

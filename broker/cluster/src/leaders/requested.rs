@@ -1,0 +1,126 @@
+//! Leadership transfers that an operator or the balancer requests on any broker.
+
+use super::manager::LeadershipManager;
+use super::policy::transfer::TransferReason;
+use super::table::Claim;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use logd_proto::Uuid;
+use logd_proto::rpc::peer::envelope::Body;
+use logd_proto::rpc::v1 as rpc;
+use std::time::Duration;
+
+/// Longer than Raft's transfer timeout, because the target is checked and entries in flight are committed
+/// first.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ElectError {
+    #[error("there is no such partition")]
+    UnknownPartition,
+    #[error("the requested replica is already the leader")]
+    NotNeeded,
+    #[error("the partition has no leader to transfer leadership from")]
+    NoLeader,
+    #[error("broker {node} is not reachable, or has no in-sync replica")]
+    Away { node: i32 },
+    #[error("the leadership transfer failed: {0}")]
+    NotTaken(String),
+    #[error(
+        "unclean elections are not supported: electing a leader requires a majority of the replicas. If the \
+         majority is permanently lost, use `logctl partition recover`"
+    )]
+    Unclean,
+    #[error("there is no election of type {0}")]
+    UnknownType(i8),
+}
+
+impl LeadershipManager {
+    /// Transfers the leadership of a partition to its preferred leader.
+    ///
+    /// # Errors
+    /// If that replica leads already, or cannot take over now.
+    pub async fn elect_preferred(&self, topic: &Uuid, index: i32) -> Result<(), ElectError> {
+        let view = self.metadata.view();
+        let known = view.topics.get(topic).and_then(|t| t.target(index));
+        let preferred = known.and_then(|t| t.first());
+        let preferred = *preferred.ok_or(ElectError::UnknownPartition)?;
+        self.transfer(topic, index, preferred).await
+    }
+
+    /// Asks a partition's leader to transfer its leadership to a voter. On success, this broker's leader table
+    /// names the new leader, unless that takes more than 5 s to serve.
+    ///
+    /// # Errors
+    /// If that replica leads already, or cannot take over now.
+    pub fn transfer<'a>(
+        &'a self,
+        topic: &'a Uuid,
+        index: i32,
+        to: i32,
+    ) -> BoxFuture<'a, Result<(), ElectError>> {
+        Box::pin(async move {
+            let view = self.metadata.view();
+            let known = view.topics.get(topic).and_then(|t| t.target(index));
+            known.ok_or(ElectError::UnknownPartition)?;
+            let claim = self.current_leader(topic, index).await;
+            let claim = claim.ok_or(ElectError::NoLeader)?;
+            if claim.node == to {
+                return Err(ElectError::NotNeeded);
+            }
+            let away = ElectError::Away { node: to };
+            let transferee = view.brokers.get(&to).map(|b| b.replica);
+            let transferee =
+                transferee.filter(|h| claim.voters.contains(h) && self.liveness.is_disk_alive(*h));
+            let transferee = transferee.ok_or(away)?;
+            let leader = view.brokers.get(&claim.node).ok_or(ElectError::NoLeader)?;
+            let request = rpc::HandOver {
+                topic_id: Bytes::copy_from_slice(topic.as_bytes()),
+                partition: index as u32,
+                to: transferee,
+            };
+            let result = if leader.replica == self.metadata.disk() {
+                self.handle_transfer_request(&request).await
+            } else {
+                let body = Body::HandOver(request);
+                let response = self
+                    .peers
+                    .request(leader.replica, body, TRANSFER_TIMEOUT)
+                    .await;
+                match response {
+                    Ok(Body::HandedOver(h)) if h.refused.is_empty() => Ok(()),
+                    Ok(Body::HandedOver(h)) => Err(h.refused),
+                    Ok(_) => Err("it gave an unexpected answer".into()),
+                    Err(error) => Err(error.to_string()),
+                }
+            };
+            result.map_err(ElectError::NotTaken)?;
+            let is_successor = |next: &Claim| next.node != claim.node;
+            match self.announced_leader(topic, index, is_successor).await {
+                Some(Claim { node, .. }) if node != to => Err(ElectError::NotTaken(format!(
+                    "broker {node} was elected instead; try again"
+                ))),
+                _ => Ok(()),
+            }
+        })
+    }
+
+    /// Carries out a requested transfer of a partition that this broker leads.
+    pub(crate) async fn handle_transfer_request(
+        &self,
+        request: &rpc::HandOver,
+    ) -> Result<(), String> {
+        let topic = <[u8; 16]>::try_from(&request.topic_id[..])
+            .map_err(|_| "a topic id has 16 bytes".to_owned())?;
+        let index = request.partition as i32;
+        let partition = self.registry.get(&Uuid::from_bytes(topic), index);
+        let partition = partition.ok_or("this broker has no replica of it")?;
+        let result = self.transfer_partition(&partition, TransferReason::Requested, |disk| {
+            disk == request.to
+        });
+        match tokio::time::timeout(TRANSFER_TIMEOUT, result).await {
+            Ok(result) => result.map_err(|e| e.to_string()),
+            Err(_) => Err(format!("timed out after {TRANSFER_TIMEOUT:?}")),
+        }
+    }
+}
