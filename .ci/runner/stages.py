@@ -144,6 +144,7 @@ ONLY_IN_ALL = (
     Stage("soak", 21, load=Load.ALONE),
     Stage("drill/compared", 12, load=Load.ALONE),
     Stage("drill/libraries", 5, load=Load.ALONE),
+    Stage("drill/restarts", 5, load=Load.ALONE),
     Stage("drill/secured", 6, load=Load.ALONE),
     *Stage("kafka-tests/classes", 15, load=Load.ALONE).shards(4),
     *Stage("client-events/compared", 16, load=Load.ALONE).shards(4),

@@ -56,7 +56,7 @@ class Schedule(unittest.TestCase):
     def test_a_name_includes_its_parts_in_all_or_if_it_has_nothing_else(self):
         self.assertEqual(selected("model")[2:], ["model"])
         self.assertEqual(selected("model", full=True)[2:], ["model", "model/generated", "model/busy"])
-        self.assertEqual(selected("drill")[2:], ["drill/compared", "drill/libraries", "drill/secured"])
+        self.assertEqual(selected("drill")[2:], ["drill/compared", "drill/libraries", "drill/restarts", "drill/secured"])
 
     def test_both_builds_start_at_once_and_clippy_is_left_for_the_system_tests(self):
         finished_before = {stage.name: [other.name for other in done] for stage, _, done in play(MERGE, 3, random.Random(1))}
