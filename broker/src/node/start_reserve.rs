@@ -19,14 +19,16 @@ const RESERVE_DIVISOR: u64 = 16;
 const BYTES_MIN: u64 = 1 << 20;
 const BYTES_MAX: u64 = 16 << 20;
 
+/// On a small disk the file takes no more than this part, which leaves the space for records nearly unchanged.
+const DISK_DIVISOR: u64 = 50;
+
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(super) struct StartReserve {
     data_dir: PathBuf,
-    bytes: u64,
-    /// Below this much free space, allocating the file would make the broker reject records.
-    free_bytes_min: u64,
+    bytes_max: u64,
+    reserve_bytes: u64,
 }
 
 impl StartReserve {
@@ -34,19 +36,18 @@ impl StartReserve {
         let reserve_bytes = config.storage.reserve_bytes;
         // Each start begins a new WAL file, and a crash may leave no spare one.
         let small_files = (reserve_bytes / RESERVE_DIVISOR).clamp(BYTES_MIN, BYTES_MAX);
-        let bytes = small_files.saturating_add(config.storage.wal_file_bytes);
         Self {
             data_dir: config.node.data_dir.clone(),
-            bytes,
-            free_bytes_min: reserve_bytes.saturating_add(bytes.saturating_mul(2)),
+            bytes_max: small_files.saturating_add(config.storage.wal_file_bytes),
+            reserve_bytes,
         }
     }
 
-    /// Deletes the file if less space is free than it holds.
+    /// Deletes the file if less space is free than a start may need.
     pub fn release_if_needed(&self) {
         let is_full = RealFs
             .free_space(&self.data_dir)
-            .is_ok_and(|(free, _)| free < self.bytes);
+            .is_ok_and(|(free, _)| free < self.bytes_max);
         if is_full && fs::remove_file(self.data_dir.join(FILE)).is_ok() {
             warn!(
                 file = FILE,
@@ -60,9 +61,12 @@ impl StartReserve {
     /// Creates the file as soon as the disk has enough free space.
     pub async fn allocate(self, disk: Disk) {
         loop {
-            if disk.space().free_bytes >= self.free_bytes_min {
+            let space = disk.space();
+            let bytes = self.bytes_max.min(space.total_bytes / DISK_DIVISOR).max(1);
+            // The file must not make the broker reject records.
+            if space.free_bytes >= self.reserve_bytes.saturating_add(2 * bytes) {
                 let reserve = self.clone();
-                match tokio::task::spawn_blocking(move || reserve.write()).await {
+                match tokio::task::spawn_blocking(move || reserve.write(bytes)).await {
                     Ok(Err(error)) if error.kind() == io::ErrorKind::StorageFull => {
                         debug!(%error, "no space for the next start yet");
                     }
@@ -76,14 +80,14 @@ impl StartReserve {
         }
     }
 
-    fn write(&self) -> io::Result<()> {
+    fn write(&self, bytes: u64) -> io::Result<()> {
         let file = File::options()
             .append(true)
             .create(true)
             .open(self.data_dir.join(FILE))?;
-        match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, self.bytes) {
+        match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes) {
             Err(rustix::io::Errno::OPNOTSUPP) => {
-                let missing = self.bytes.saturating_sub(file.metadata()?.len());
+                let missing = bytes.saturating_sub(file.metadata()?.len());
                 io::copy(&mut io::Read::take(io::repeat(0), missing), &mut &file).map(drop)
             }
             outcome => Ok(outcome?),
