@@ -5,34 +5,25 @@ It fails if a stopping broker still leads a partition at its exit, or if a recor
 
 import argparse
 import contextlib
-import pathlib
-import subprocess
 import sys
 import time
 
 from events.admin import Admin
+from events.hosts import SLOW_SYNC_MS, slow_down, switched_syncs
 from harness import driver
-from harness.broker import Broker, Cluster
+from harness.broker import Cluster
 from harness.continuous.client import Client, Record, Writer
 from harness.continuous.libraries import LIBRARIES
 from harness.report import DEADLINE, until
 
 TOPIC, PARTITIONS, RECORDS_PER_SECOND = "orders", 24, 200
-SLOW_SYNC_MS = 250
 
 
 def switched_cluster(options: argparse.Namespace) -> Cluster:
-    """Each broker's syncs take as many milliseconds longer as its file `slow` says."""
-    library = options.scratch / "syncs.so"
-    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, driver.CI / "cluster/syncs.c", "-ldl"], check=True)
     cluster = Cluster(options.logd, options.scratch, auto_create=False)
     for broker in cluster.brokers:
-        broker.settings = broker.settings | {"LD_PRELOAD": str(library), "SYNCS_SWITCH": str(broker.home)}
+        broker.settings |= switched_syncs(broker, options.scratch)
     return cluster
-
-
-def slow_down(broker: Broker, milliseconds: int) -> None:
-    (pathlib.Path(broker.home) / "slow").write_text(str(milliseconds))
 
 
 def stop(admin: Admin, node: int) -> int:
@@ -65,8 +56,7 @@ def rolling_restart(admin: Admin, writer: Writer, slow: int | None) -> tuple[int
         slow_down(admin.brokers[slow], SLOW_SYNC_MS)
     for node, broker in admin.brokers.items():
         held += stop(admin, node)
-        broker.start()
-        admin.wait_for_replicas({at: state["replicas"] for at, state in admin.partitions().items()})
+        admin.start_broker(broker, leads=False)
     stall = longest_stall(writer, first)
     if slow is not None:
         slow_down(admin.brokers[slow], 0)

@@ -39,9 +39,10 @@ class Admin:
         until(DEADLINE, "every broker lists three", lambda: all(len(broker.metadata([])["brokers"]) == 3 for broker in cluster.brokers))
         ids = {port: node for node, _, port, _ in cluster.metadata([])["brokers"]}
         self.brokers: dict[int, Broker] = {ids[broker.port]: broker for broker in cluster.brokers}
+        self.silent: set[int] = set()  # brokers whose process exists, but does not respond
 
     def running(self) -> list[Broker]:
-        return [broker for broker in self.brokers.values() if broker.alive()]
+        return [broker for node, broker in self.brokers.items() if broker.alive() and node not in self.silent]
 
     def change(self, api: str, version: int, allowed: Collection[int] = (), **fields: Any) -> None:
         response = call(self.running()[0], api, version, **fields)
@@ -57,7 +58,7 @@ class Admin:
     def wait_for_leaders(self) -> None:
         """Every partition has a running leader."""
         def led(broker: Broker) -> bool:
-            return all(state["leader"] in self.brokers and self.brokers[state["leader"]].alive() for state in self.view(broker).values())
+            return all(self.brokers.get(leader) in self.running() for leader in {state["leader"] for state in self.view(broker).values()})
         until(DEADLINE, "all partitions have running leaders", lambda: all(map(led, self.running())), POLL_SECONDS)
 
     def wait_for_replicas(self, assignment: Assignment) -> None:
@@ -75,11 +76,12 @@ class Admin:
             return not wrong
         until(DEADLINE, "the preferred replicas lead", elected, POLL_SECONDS)
 
-    def start_broker(self, broker: Broker) -> None:
-        """Returns when it is in sync and leads its partitions again."""
+    def start_broker(self, broker: Broker, leads: bool = True) -> None:
+        """Returns when it is in sync and, if it `leads`, has its partitions again."""
         broker.start()
         self.wait_for_replicas({at: state["replicas"] for at, state in self.partitions().items()})
-        self.elect_preferred_leaders()
+        if leads:
+            self.elect_preferred_leaders()
 
     def create_topics(self, assignment: Assignment, configs: Mapping[str, str]) -> None:
         self.change("CreateTopics", 4, timeout_ms=TIMEOUT_MS, validate_only=False, topics=[

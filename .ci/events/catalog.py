@@ -5,6 +5,7 @@ import pathlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from events import hosts
 from events.admin import GROUP, TRANSACTION, Admin
 from events.libraries import PLAIN, TRANSACTIONS, Library
 from events.traffic import MAX_MESSAGE_BYTES
@@ -60,7 +61,7 @@ def transfer_leadership(trial: Trial) -> None:
     trial.traffic.resume(trial.paused)
 
 
-def restart_each_broker(trial: Trial) -> None:
+def restart_each_broker(trial: Trial, restores_leaders: bool = True) -> None:
     for node in (trial.leader, trial.follower, trial.coordinator):
         broker = trial.admin.brokers[node]
         trial.traffic.log(f"broker {node} stops")
@@ -70,8 +71,33 @@ def restart_each_broker(trial: Trial) -> None:
             trial.traffic.resume(trial.paused)
         trial.traffic.rounds(1)
         trial.traffic.log(f"broker {node} starts")
-        trial.admin.start_broker(broker)
+        trial.admin.start_broker(broker, restores_leaders)
         trial.traffic.rounds(1)
+
+
+def restart_beside_slow_disk(trial: Trial) -> None:
+    """The slow broker is the second replica of half of the first broker's partitions."""
+    slow = trial.admin.brokers[trial.follower]
+    hosts.slow_down(slow, hosts.SLOW_SYNC_MS)
+    trial.faults.callback(hosts.slow_down, slow, 0)
+    restart_each_broker(trial, restores_leaders=False)  # logd keeps no leader on a slow disk
+
+
+def hang_leader(trial: Trial) -> None:
+    """Its kernel still accepts connections and acknowledges data."""
+    broker = trial.admin.brokers[trial.leader]
+    broker.pause()
+    trial.admin.silent.add(trial.leader)
+    trial.faults.callback(trial.admin.silent.clear)
+    trial.faults.callback(broker.kill)
+    trial.traffic.resume(trial.paused)
+    trial.admin.wait_for_leaders()
+
+
+def lose_leaders_host(trial: Trial) -> None:
+    hosts.drop_packets(trial.admin.brokers[trial.leader])
+    trial.faults.callback(hosts.pass_packets)
+    hang_leader(trial)
 
 
 def kill(trial: Trial, node: int) -> None:
@@ -136,6 +162,9 @@ EVENTS = {event.name: event for event in (
     Event("transfer", "Leadership transfer", transfer_leadership, elects=True),
     Event("reassignment", "Reassignment", reassign, elects=True),
     Event("restart", "Rolling restart", restart_each_broker, elects=True),
+    Event("slow-restart", "Rolling restart beside a slow disk", restart_beside_slow_disk, elects=True),
+    Event("leader-hung", "Hung leader", hang_leader, elects=True),
+    Event("host-vanished", "Vanished host", lose_leaders_host, elects=True),
     Event("leader-killed", "Killed leader", kill_leader, elects=True, is_fault=True),
     Event("coordinator-killed", "Killed coordinator", kill_coordinator, is_fault=True),
 )}

@@ -11,8 +11,9 @@ from events.admin import Admin
 from events.catalog import EVENTS, Event
 from events.libraries import KAFKA, LIBRARIES, OLD_KAFKA, Library
 from events.results import Results
-from events.systems import LOGD, running
+from events.systems import LOGD, kafka_jars, running
 from harness import driver
+from harness.namespaces import enter_private_network
 
 CLIENT_TIMEOUT = 30
 
@@ -61,6 +62,10 @@ def main() -> None:
     options = parse()
     results = Results(options.results or options.scratch / "results")
     events, libraries = [EVENTS[name] for name in options.events], [LIBRARIES[name] for name in options.clients]
+    for library in libraries:
+        library.program.command()  # installs it
+        kafka_jars(library.oracle)
+    enter_private_network()
     for system in (LOGD, KAFKA, OLD_KAFKA):
         run_system(options, results, system, events, libraries)
     cells = [cell for event in events for cell in results.compare(event, libraries)]

@@ -14,7 +14,6 @@ from events.libraries import TRANSACTIONS, WIDE, Library
 from events.verdict import Sent
 from harness.background import Background
 from harness.continuous.client import Client, Record
-from harness.continuous.libraries import LIBRARIES
 from harness.report import DEADLINE, until
 
 ROUND_SECONDS = 2.0
@@ -95,10 +94,10 @@ class Traffic(Background):
     Transactions cost the most, so they are sent in every second round. A higher rate would overload Kafka on two cores.
     """
 
-    def __init__(self, streams: Sequence[Stream], idle_topic: str, bootstrap: str, logs: pathlib.Path) -> None:
+    def __init__(self, streams: Sequence[Stream], idle_topic: str, bootstrap: str, rack: str, logs: pathlib.Path) -> None:
         super().__init__()
         self.streams = streams
-        self.clients = {library: Client(LIBRARIES[library.name], bootstrap, logs / library.name)
+        self.clients = {library: Client(library.program, bootstrap, logs / library.name, library.settings(rack))
                         for library in dict.fromkeys(stream.library for stream in streams)}
         self.is_timed = False
         self.turns = sorted(((stream, producer) for stream in streams for producer in stream.producers), key=lambda turn: turn[0].workload == TRANSACTIONS)

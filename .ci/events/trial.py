@@ -1,5 +1,6 @@
 """One event with all clients at once. Each workload runs twice: with producers that write throughout, and with ones that have expired."""
 
+import contextlib
 import pathlib
 import time
 import uuid
@@ -10,9 +11,9 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartiti
 
 from events.admin import GROUP, TRANSACTION, Admin, Assignment
 from events.libraries import PLAIN, TRANSACTIONS, WIDE, Library
+from events.systems import rack_of
 from events.traffic import MARKER, MAX_MESSAGE_BYTES, Producer, Stream, Traffic
 from events.verdict import Cell, judge
-from harness.continuous.libraries import LIBRARIES
 from harness.report import DEADLINE, until
 
 EXPIRATION, SHORT_EXPIRATION_MS, DEFAULT_EXPIRATION_MS = "producer.id.expiration.ms", 1000, 86_400_000
@@ -34,7 +35,7 @@ class Trial:
         self.admin, self.timeout = admin, timeout
         self.prefix = uuid.uuid4().hex[:6]
         for library in libraries:
-            LIBRARIES[library.name].command()  # installs it
+            library.program.command()  # installs it
         for kind in (GROUP, TRANSACTION):
             admin.coordinator(kind, self.prefix)  # creates the internal topic
         admin.elect_preferred_leaders()
@@ -46,6 +47,7 @@ class Trial:
         self.other_topic = f"{self.prefix}-other"
         self.idle_topic = f"{self.prefix}-idle"  # stays empty; all consumers subscribe to it too
         self.traffic: Traffic
+        self.faults = contextlib.ExitStack()  # ends those that last until the cells are judged
 
     def new_stream(self, library: Library, workload: str, pauses: bool) -> Stream:
         topic = f"{self.prefix}-{cell_name(library.name, workload, pauses).replace('/', '-')}"
@@ -73,7 +75,7 @@ class Trial:
         for at, replicas in assignment.items():
             self.admin.write(at, replicas[0], MARKER)
         logs.mkdir(parents=True)
-        self.traffic = Traffic(self.streams, self.idle_topic, self.admin.bootstrap, logs)
+        self.traffic = Traffic(self.streams, self.idle_topic, self.admin.bootstrap, rack_of(self.admin.brokers[self.follower]), logs)
         try:
             self.traffic.open_producers(self.paused)
             self.wait_for(lambda: all(stream.consumer_ready or stream.consumer_stopped for stream in self.streams))
@@ -151,6 +153,7 @@ class Trial:
         reader.close()
 
     def clean_up(self) -> None:
+        self.faults.close()
         self.admin.delete_topics({topic for topic, _ in self.admin.partitions() if topic.startswith(self.prefix)})
         for broker in self.admin.brokers.values():
             if not broker.alive():

@@ -40,7 +40,7 @@ function kafkajs() {
       return async messages => (transactional ? commitOrAbort(await producer.transaction(), { topic, messages }) : producer.send({ topic, messages }));
     },
     async consume(name, topics) {
-      const consumer = client(name).consumer({ groupId: name });
+      const consumer = client(name).consumer({ groupId: name, rackId: settings['client.rack'] });
       await consumer.connect();
       await consumer.subscribe({ topics, fromBeginning: true });
       await new Promise((_, reject) => {
