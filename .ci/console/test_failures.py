@@ -38,7 +38,7 @@ def loses_a_broker(options, browser, fail, recover, **how):
         overview.open("/").shows("The cluster is healthy")
         fail(cluster)
         overview.shows(f"Broker {victim} is down")
-        assert overview.stat("Brokers up") == "2 of 3"
+        assert (up := overview.stat("Brokers up")) == "2 of 3", f"{up}: {overview.text()[:600]}"
         overview.shows("Start the brokers that are down")
         overview.audit()
         for path in PAGES:
