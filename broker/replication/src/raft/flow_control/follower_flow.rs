@@ -15,7 +15,7 @@ pub(in crate::raft) struct FollowerFlow {
 
 /// How entries that may be a backlog are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::raft) enum Pacing {
+pub(in crate::raft) enum FollowerPacing {
     AtOnce,
     /// With credit, except for a small last part.
     CreditForBacklog,
@@ -33,14 +33,14 @@ impl FollowerFlow {
     }
 
     /// `is_full` is what [`super::FullDisks`] says.
-    pub fn on_backlog(&self, is_in_sync: bool, is_full: bool) -> Pacing {
+    pub fn on_backlog(&self, is_in_sync: bool, is_full: bool) -> FollowerPacing {
         match self.apply(FollowerEvent::Backlog {
             is_in_sync,
             is_full,
         }) {
-            FollowerState::Replicating => Pacing::AtOnce,
-            FollowerState::CatchingUp => Pacing::CreditForBacklog,
-            FollowerState::Recovering | FollowerState::OutOfSpace => Pacing::CreditForAll,
+            FollowerState::Replicating => FollowerPacing::AtOnce,
+            FollowerState::CatchingUp => FollowerPacing::CreditForBacklog,
+            FollowerState::Recovering | FollowerState::OutOfSpace => FollowerPacing::CreditForAll,
         }
     }
 

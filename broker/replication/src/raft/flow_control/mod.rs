@@ -11,6 +11,6 @@ mod reject_reason;
 
 pub(super) use admission::{Admission, DiskState, accepted_prefix, needs_space};
 pub use admission::{DiskSpace, SpaceProbe};
-pub(super) use follower_flow::{FollowerFlow, Pacing};
+pub(super) use follower_flow::{FollowerFlow, FollowerPacing};
 pub(super) use full_disks::FullDisks;
 pub(super) use reject_reason::RejectReason;

@@ -3,7 +3,7 @@
 
 use super::peer::{Peer, Prepared, pacing_failed};
 use crate::raft::catch_up::{CatchUpSender, CreditOutcome, PacingError, UNLIMITED_CREDIT};
-use crate::raft::flow_control::{Pacing, accepted_prefix, needs_space};
+use crate::raft::flow_control::{FollowerPacing, accepted_prefix, needs_space};
 use crate::raft::pipeline::InFlightAppend;
 use crate::raft::sync_state::SyncState;
 use crate::raft::types::{AppendResult, TypeConfig};
@@ -132,7 +132,7 @@ where
         let members = link.progress.members();
         let is_in_sync = members.is_in_sync(link.to);
         let pacing = link.flow.on_backlog(is_in_sync, is_full);
-        if pacing == Pacing::AtOnce {
+        if pacing == FollowerPacing::AtOnce {
             if members.sync.get(&link.to) == Some(&SyncState::Lagging) {
                 sender.report_lag(members.applied);
             }
@@ -141,7 +141,7 @@ where
         }
         let bytes = payload_bytes(&request);
         sender.throttle(bytes as u64).await.map_err(pacing_failed)?;
-        if pacing == Pacing::CreditForBacklog
+        if pacing == FollowerPacing::CreditForBacklog
             && bytes <= SMALL_BACKLOG_BYTES
             && ends_backlog(&request)
         {
