@@ -1,11 +1,14 @@
-# A static binary, built in one stage, and an image with only that and the public CA certificates. From the repository's root:
+# A static binary, built in one stage, and an image with only that, its licenses and the public CA certificates. From the repository's root:
 #   docker build --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) -f docker/Dockerfile -t logd .
 
 FROM rust:1.95-slim-bookworm AS build
-# For jemalloc; the C compiler is there.
-RUN apt-get update && apt-get install -y --no-install-recommends make && rm -rf /var/lib/apt/lists/*
+# make is for jemalloc, and Python for the license notices; the C compiler is there.
+RUN apt-get update && apt-get install -y --no-install-recommends make python3 && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
+RUN --mount=type=cache,target=/usr/local/cargo/registry \
+    install -D -m 644 -t /out/usr/share/doc/logd LICENSE && \
+    python3 docker/notices/assemble.py >/out/usr/share/doc/logd/THIRD-PARTY-NOTICES
 # Shown by --version; the build context has no .git.
 ARG SOURCE_COMMIT
 # --target keeps crt-static away from procedural macros, which cannot be linked statically.
