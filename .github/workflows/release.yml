@@ -1,4 +1,4 @@
-# For a tag such as v0.1.1, builds the packages and the image, and keeps them as the run's artifacts. It publishes nothing.
+# For a tag such as v0.1.1, builds the packages, the image and the Helm chart, and keeps them as the run's artifacts. It publishes nothing.
 name: Release
 
 on:
@@ -41,3 +41,19 @@ jobs:
             packages/SHA256SUMS
           if-no-files-found: error
           compression-level: 0
+
+  chart:
+    runs-on: ubuntu-24.04 # has Helm
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check that the tag is the workspace version
+        run: docker/check-version "$GITHUB_REF_NAME"
+      - run: docker/package-chart packages
+      - uses: actions/upload-artifact@v6
+        with:
+          name: logd-${{ github.ref_name }}-chart
+          path: packages/logd-*.tgz*
+          if-no-files-found: error
