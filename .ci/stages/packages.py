@@ -1,4 +1,5 @@
 """What docker/package makes runs where it is meant to: each package serves, and takes a record with its own logctl.
+Each also carries the license notices; package_contents.py has those checks.
 
 The Debian package is installed into a copy of this machine's root that is gone afterwards, the image's files are a root of
 their own, and three brokers get the settings of the Kubernetes manifest. Everything runs in namespaces, so that ports and
@@ -24,8 +25,9 @@ import sys
 import tarfile
 import urllib.request
 
-from harness.driver import ROOT
+from harness.driver import CI, ROOT
 from harness.report import Report, until
+from stages import package_contents
 
 ADMIN = 9644
 CHROOT = shutil.which("chroot")
@@ -124,6 +126,8 @@ def check_debian(packages: pathlib.Path, scratch: pathlib.Path) -> None:
     inside = root / "logd.deb"
     shutil.copyfile(package, inside)
     run(*within, "dpkg", "-i", "/logd.deb")
+    package_contents.check_notices(root / "usr/share/doc/logd/copyright", root / "usr/bin")
+    package_contents.check_completions(root)
     unit = "/usr/lib/systemd/system/logd.service"
     if shutil.which("systemd-analyze"):
         said = run(*within, "systemd-analyze", "verify", "--man=no", unit)
@@ -154,6 +158,7 @@ def check_tarball(packages: pathlib.Path, scratch: pathlib.Path) -> None:
     folder.mkdir()
     run("tar", "xzf", one(packages, "*-linux.tar.gz"), "-C", folder)
     home = one(folder, "*")
+    package_contents.check_notices(home / "THIRD-PARTY-NOTICES", home)
     with running(["./logd"], scratch / "tarball.log", cwd=home):
         until(60, "the broker serves", is_ready)
         takes_a_record("./logctl", cwd=home)
@@ -177,7 +182,9 @@ def check_image(packages: pathlib.Path, scratch: pathlib.Path, static: bool) -> 
     root.mkdir()
     config = image(packages, root)
     files = {str(path.relative_to(root)): path.stat().st_size for path in root.rglob("*") if path.is_file()}
-    assert set(files) == {"usr/local/bin/logd", "usr/local/bin/logctl", "etc/ssl/certs/ca-certificates.crt"}, f"unexpected files: {files}"
+    licenses = {"usr/share/doc/logd/LICENSE", "usr/share/doc/logd/THIRD-PARTY-NOTICES"}
+    assert set(files) == {"usr/local/bin/logd", "usr/local/bin/logctl", "etc/ssl/certs/ca-certificates.crt", *licenses}, f"unexpected files: {files}"
+    package_contents.check_notices(root / "usr/share/doc/logd/THIRD-PARTY-NOTICES", root / "usr/local/bin")
     trusted = ssl.create_default_context(cafile=root / "etc/ssl/certs/ca-certificates.crt").get_ca_certs()
     assert "Amazon Root CA 1" in str(trusted), "the image would not trust S3"
     if static:
@@ -273,6 +280,9 @@ def try_all(packages: pathlib.Path, scratch: pathlib.Path) -> None:
         "tarball": lambda: check_tarball(packages, scratch),
         "Debian package": lambda: check_debian(packages, scratch),
         "image": lambda: check_image(packages, scratch, static),
+        "no stale notices": package_contents.check_no_stale_notices,
+        "a missing notice stops packaging": lambda: package_contents.check_missing_notice_stops_packaging(packages, scratch),
+        "Helm chart": lambda: package_contents.check_chart(scratch),
         "Kubernetes": lambda: check_kubernetes(packages, scratch),
     }
     for name, check in checks.items():
@@ -296,6 +306,12 @@ def main() -> None:
     subprocess.run([ROOT / "docker/package", packages, "--programs", options.logd.resolve().parent], check=True)
     assert not options.static or not libraries(packages / "logd"), f"{options.logd} is not static"
     environment = {key: value for key, value in os.environ.items() if not key.startswith(("LOGD_", "LOGCTL_"))}
+    # The namespaces have no network, so everything is installed first.
+    subprocess.run([CI / "install", "bash-completion"], check=True, stdout=subprocess.DEVNULL)
+    for machine in package_contents.MACHINES:
+        package_contents.resolved_crates(machine)
+    helm = subprocess.check_output([CI / "helm/install"], text=True).strip()
+    environment["PATH"] = f"{helm}/bin:{environment['PATH']}"
     apart = ["unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "bash", "-c", SET_APART, "bash", sys.executable, *sys.argv]
     sys.exit(subprocess.run(apart, env={**environment, "APART": str(scratch)}).returncode)
 
