@@ -26,12 +26,19 @@ impl Endpoint {
 
     /// Applies a file of librdkafka's security properties.
     pub fn secure(&mut self, path: &Path) -> Result<()> {
-        self.properties = parse(&std::fs::read_to_string(path)?)?;
-        let servers = ("bootstrap.servers".to_owned(), self.bootstrap.clone());
-        let config =
-            KafkaConfig::from_librdkafka(self.properties.iter().cloned().chain([servers]))?;
-        self.secured = Some(Box::new(config.client()));
+        *self = Self::secured(&self.bootstrap, parse(&std::fs::read_to_string(path)?)?)?;
         Ok(())
+    }
+
+    /// Takes librdkafka's security properties.
+    pub fn secured(bootstrap: &str, properties: Vec<(String, String)>) -> Result<Self> {
+        let servers = ("bootstrap.servers".to_owned(), bootstrap.to_owned());
+        let config = KafkaConfig::from_librdkafka(properties.iter().cloned().chain([servers]))?;
+        Ok(Self {
+            bootstrap: bootstrap.into(),
+            properties,
+            secured: Some(Box::new(config.client())),
+        })
     }
 
     pub fn is_secured(&self) -> bool {

@@ -77,8 +77,8 @@ async fn start(options: &ClusterOptions, topology: Topology) -> Result<Vec<Clust
         let system = System::prepare(&spec, &options.kafka).await?;
         eprintln!("{}: {}", spec.name, system.info.version);
         let logs = options.out.join("logs");
-        let cluster = Cluster::start(&system, topology, &options.data_dir, &logs).await?;
-        cluster.supervise(&machine, cluster.wait_ready()).await?;
+        let cluster = Cluster::start(&system, topology, None, &options.data_dir, &logs).await?;
+        cluster.supervise(&machine, cluster.finish_start()).await?;
         clusters.push(cluster);
     }
     Ok(clusters)

@@ -6,11 +6,13 @@
 pub mod cluster;
 mod disk;
 mod endpoint;
+mod events;
 pub mod launch;
 mod load;
 mod machine;
 mod memory;
 mod options;
+mod pauses;
 mod payload;
 pub mod report;
 mod results;

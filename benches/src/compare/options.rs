@@ -18,7 +18,9 @@ pub struct Options {
     /// queue-100-on-1, queue-100-on-12, queue-latency (these five together: queues), keyed-stream, steady-stream,
     /// fan-out, transactions, commits, wide-consumers, wide-consumers-no-sessions, metadata, end-offsets (these nine
     /// together: applications), wide-consumers-1000, wide-consumers-10000, sustained-rate, sustained-latency,
-    /// sustained-backlog (these three together: sustained), or all
+    /// sustained-backlog (these three together: sustained), sustained-one-producer, compressed-1, compressed-20,
+    /// compressed-rate, compressed-java, compressed-secured (these five together: compressed), codec-lz4, codec-snappy,
+    /// codec-zstd, codec-gzip (these four together: codecs), or all
     #[arg(value_name = "WORKLOAD", default_values = ["small-batches", "load-sweep"])]
     workloads: Vec<String>,
     /// TLS and login for a remote system: a file with librdkafka's security.protocol, ssl.* and sasl.* properties
@@ -27,6 +29,12 @@ pub struct Options {
     /// Cluster size, instead of each workload's own. The replication factor is the same, up to 3
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=9))]
     brokers: Option<u32>,
+    /// Records per second, instead of each workload's fixed rate or rateOf. Closed loops and sweeps are not affected
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(10..=workload::RATE_MAX.into()))]
+    rate: Option<u32>,
+    /// Run every workload with TLS, SCRAM and ACLs
+    #[arg(long)]
+    secured: bool,
     /// How often each system runs each workload
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub rounds: u32,
@@ -91,6 +99,23 @@ impl Options {
             workload.brokers = self.brokers.unwrap_or(workload.brokers);
             workload.duration_seconds = self.duration.unwrap_or(workload.duration_seconds);
             workload.warmup_seconds = self.warmup.unwrap_or(workload.warmup_seconds);
+            workload.secured |= self.secured;
+            ensure!(
+                !workload.secured || supports_security(workload),
+                "{} cannot run on a secured cluster: producerPerformance never can, and librdkafka needs a build \
+                 with `--features logd-benches/tls`",
+                workload.name
+            );
+        }
+        if let Some(rate) = self.rate {
+            let mut has_effect = false;
+            for workload in &mut workloads {
+                has_effect |= workload.set_rate(rate);
+            }
+            ensure!(
+                has_effect,
+                "--rate needs a workload with a fixed rate or rateOf"
+            );
         }
         for workload in &workloads {
             let Some(rate) = &workload.rate_of else {
@@ -98,13 +123,13 @@ impl Options {
             };
             let is_source = |other: &Workload| {
                 other.name == rate.workload
-                    && other.brokers == workload.brokers
+                    && (other.brokers, other.secured) == (workload.brokers, workload.secured)
                     && other.rate_of.is_none()
                     && matches!(other.traffic, Traffic::Stream(_))
             };
             ensure!(
                 workloads.iter().any(is_source),
-                "{} takes its rate from {:?}; select that workload too. It must be a stream on the same brokers, without rateOf",
+                "{} takes its rate from {:?}; select that workload too, or pass --rate. It must be a stream on the same brokers, without rateOf",
                 workload.name,
                 rate.workload
             );
@@ -154,8 +179,33 @@ impl Options {
                 endpoint.librdkafka()?;
             }
         }
+        for system in &systems {
+            let SystemKind::Remote(endpoint) = &system.kind else {
+                continue;
+            };
+            for workload in workloads {
+                let (name, system) = (&workload.name, &system.name);
+                let is_java = matches!(workload.traffic, Traffic::ProducerPerformance(_));
+                match endpoint.is_secured() {
+                    true => ensure!(
+                        !is_java,
+                        "{name} cannot use the --client-config of {system}"
+                    ),
+                    false => ensure!(
+                        !workload.secured,
+                        "{name} is secured, so {system} needs a --client-config"
+                    ),
+                }
+            }
+        }
         Ok(systems)
     }
+}
+
+fn supports_security(workload: &Workload) -> bool {
+    let needs_openssl = matches!(workload.traffic, Traffic::Paced { .. });
+    let is_java = matches!(workload.traffic, Traffic::ProducerPerformance(_));
+    !is_java && (cfg!(feature = "tls") || !needs_openssl)
 }
 
 impl ClusterOptions {

@@ -3,6 +3,7 @@
 //! A value is one of the workload's payloads, with its first bytes replaced by a [`Stamp`] and a checksum of the stamp
 //! and the key. A reader can therefore check every byte without a copy of the sent records.
 
+use super::events;
 use super::workload::Payload;
 use anyhow::{Context, Result};
 use bytes::{Buf, BufMut};
@@ -30,6 +31,7 @@ impl PayloadPool {
             Payload::File(path) => vec![
                 std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?,
             ],
+            Payload::Events => events::pool(size),
             Payload::Random { ratio, pool_size } => {
                 let mut rng = SmallRng::seed_from_u64(0);
                 let mut pool = vec![vec![0; size]; *pool_size];
@@ -39,6 +41,11 @@ impl PayloadPool {
                 pool
             }
         }))
+    }
+
+    /// The payloads without a stamp.
+    pub fn values(&self) -> &[Vec<u8>] {
+        &self.0
     }
 
     /// Replaces the contents of `value`.

@@ -4,6 +4,7 @@ use super::machine::Machine;
 use super::usage::Usage;
 use super::workload::Workload;
 use anyhow::{Context, Result};
+use logd_proto::record_batch::BatchHeader;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -80,7 +81,13 @@ pub struct LoadStats {
     pub deleted_records: Option<i64>,
     /// When a stream's first second began, to find its pauses in the brokers' logs.
     pub started_at: Option<String>,
-    /// What a stream's readers observed in each second.
+    /// How many seconds with due records are marked, because the machine paused.
+    pub marked_seconds: Option<usize>,
+    /// `end_to_end_latency` without the records that were due in a marked second.
+    pub unmarked_latency: Option<Latency>,
+    /// The batches in which the measured records are stored.
+    pub batches: Option<Batches>,
+    /// What the consumers observed in each second.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub seconds: Vec<Second>,
 }
@@ -91,6 +98,37 @@ pub struct Second {
     pub records: u64,
     /// The highest latency of the records that were due, so that a stall shows in each of its seconds.
     pub latency_max_ms: f64,
+    /// Whether the kernel's counters show that the machine paused in this second, or just beside it.
+    #[serde(default)]
+    pub marked: bool,
+    #[serde(default)]
+    pub free_page_reports: u64,
+    /// The largest share of the cores' time that a hypervisor took away between two samples.
+    #[serde(default)]
+    pub peak_steal_share: f64,
+}
+
+impl Second {
+    /// Whether a record was due in this second.
+    pub fn has_latency(&self) -> bool {
+        self.latency_max_ms > 0.0
+    }
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Batches {
+    pub count: u64,
+    pub records: u64,
+    /// As stored: compressed, and with the headers.
+    pub bytes: u64,
+}
+
+impl Batches {
+    pub fn add(&mut self, header: &BatchHeader) {
+        self.count += 1;
+        self.records += header.record_count as u64;
+        self.bytes += header.size() as u64;
+    }
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]

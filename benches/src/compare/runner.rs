@@ -1,9 +1,11 @@
 //! The schedule of a comparison.
 //!
-//! For each cluster size, every system is started once, and the workloads run in [`stages`]. A stage begins with each
+//! For each cluster size, with and without security, every system is started once, and the workloads run in [`stages`]. A stage begins with each
 //! system's warm-up. In each round the systems then take turns at running the stage's workloads, while the others are
-//! suspended. A system that fails drops out for that size.
+//! suspended. A system that fails drops out until the next start.
 
+use super::cluster::kafka::KafkaTools;
+use super::cluster::security::Credentials;
 use super::cluster::system::{System, SystemSpec};
 use super::cluster::{Cluster, Topology};
 use super::disk::DiskChecks;
@@ -18,6 +20,7 @@ use crate::report::Rounds;
 use anyhow::{Context, Result};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 pub struct Runner<'a> {
@@ -29,6 +32,9 @@ pub struct Runner<'a> {
     warmups: BTreeMap<(usize, String), WarmupProgress>,
     /// The indexes of the systems that run a debug build.
     debug_builds: BTreeSet<usize>,
+    /// Set if a workload needs them.
+    credentials: Option<Rc<Credentials>>,
+    tools: Option<KafkaTools>,
     results: Results,
     started: Instant,
 }
@@ -61,6 +67,8 @@ impl<'a> Runner<'a> {
             clusters: BTreeMap::new(),
             warmups: BTreeMap::new(),
             debug_builds: BTreeSet::new(),
+            credentials: None,
+            tools: None,
             results,
             started: Instant::now(),
         })
@@ -75,16 +83,17 @@ impl<'a> Runner<'a> {
             self.results.systems.push(system.info.clone());
             systems.push(system.suspendable());
         }
-        let sizes: BTreeSet<_> = self
+        self.prepare_clients(&systems).await?;
+        let setups: BTreeSet<_> = self
             .workloads
             .iter()
-            .map(|workload| workload.brokers)
+            .map(|workload| (workload.brokers, workload.secured))
             .collect();
-        for size in sizes {
+        for (size, secured) in setups {
             let workloads: Vec<_> = self
                 .workloads
                 .iter()
-                .filter(|workload| workload.brokers == size)
+                .filter(|workload| (workload.brokers, workload.secured) == (size, secured))
                 .collect();
             let pass_seconds = self.options.cluster_warmup / workloads.len() as f64;
             for (number, stage) in stages::of(&workloads).iter().enumerate() {
@@ -93,7 +102,7 @@ impl<'a> Runner<'a> {
                 for (index, system) in systems.iter().enumerate() {
                     let prepare = async {
                         if number == 0 {
-                            self.start(index, system, size).await?;
+                            self.start(index, system, size, secured).await?;
                         }
                         self.begin_stage(index, system, stage, pass_seconds).await
                     };
@@ -114,6 +123,24 @@ impl<'a> Runner<'a> {
                 cluster.terminate().await;
             }
             self.remove_clusters().await;
+        }
+        Ok(())
+    }
+
+    /// Finds Kafka's tools and issues the credentials, so that a failure comes before any measurement.
+    async fn prepare_clients(&mut self, systems: &[System]) -> Result<()> {
+        let options = &self.options.clusters;
+        let is_java = |w: &Workload| matches!(w.traffic, Traffic::ProducerPerformance(_));
+        if self.workloads.iter().any(is_java) {
+            let tools = KafkaTools::locate(&options.kafka).await?;
+            self.log(&format!("ProducerPerformance: {}", tools.version));
+            self.tools = Some(tools);
+        }
+        if self.workloads.iter().any(|w| w.secured) && systems.iter().any(System::is_local) {
+            let harness = std::env::current_exe()?;
+            let brokers = systems.iter().filter_map(System::logd_binary);
+            let programs: Vec<_> = brokers.chain([harness.as_path()]).collect();
+            self.credentials = Some(Rc::new(Credentials::issue(&options.data_dir, &programs)?));
         }
         Ok(())
     }
@@ -156,13 +183,25 @@ impl<'a> Runner<'a> {
         }
     }
 
-    async fn start(&mut self, index: usize, system: &System, size: u32) -> Result<()> {
+    async fn start(
+        &mut self,
+        index: usize,
+        system: &System,
+        size: u32,
+        secured: bool,
+    ) -> Result<()> {
         let name = &system.info.name;
         self.suspend_all_but(index);
-        self.log(&format!("{name}: preparing a cluster of {size}"));
+        let kind = if secured {
+            "secured cluster"
+        } else {
+            "cluster"
+        };
+        self.log(&format!("{name}: preparing a {kind} of {size}"));
         let cluster = Cluster::start(
             system,
             Topology::Brokers(size),
+            self.credentials.as_ref().filter(|_| secured),
             &self.options.clusters.data_dir,
             &self.options.clusters.out.join("logs"),
         )
@@ -170,7 +209,7 @@ impl<'a> Runner<'a> {
         self.clusters.insert(index, cluster);
         let cluster = &self.clusters[&index];
         cluster
-            .supervise(&self.results.machine, cluster.wait_ready())
+            .supervise(&self.results.machine, cluster.finish_start())
             .await?;
         if cluster.check_build().await {
             self.debug_builds.insert(index);
@@ -226,6 +265,7 @@ impl<'a> Runner<'a> {
                     cluster,
                     &workload,
                     DiskChecks::default(),
+                    self.tools.as_ref(),
                     &progress,
                 ));
                 let trial = cluster
@@ -264,7 +304,12 @@ impl<'a> Runner<'a> {
             let follows_deletion = round == 0 || !workload.keeps_topics();
             let reports_latency = matches!(
                 workload.traffic,
-                Traffic::Paced { .. } | Traffic::Stream(Stream { rate: Some(_), .. })
+                Traffic::Paced { .. }
+                    | Traffic::Stream(Stream {
+                        rate: Some(_),
+                        readers: 1..,
+                        ..
+                    })
             );
             let disk = DiskChecks {
                 settle_limit: Duration::from_secs_f64(self.options.disk_settle),
@@ -273,7 +318,13 @@ impl<'a> Runner<'a> {
                     && index == 0
                     && workload.measures_write_rate(),
             };
-            let trial = Box::pin(trial::run(cluster, workload, disk, &progress));
+            let trial = Box::pin(trial::run(
+                cluster,
+                workload,
+                disk,
+                self.tools.as_ref(),
+                &progress,
+            ));
             let trial = cluster.supervise(&self.results.machine, trial).await;
             let mut trial = trial.context(label)?;
             let warmup = self.warmups.get(&(index, workload.name.clone()));

@@ -7,7 +7,7 @@ use super::workload::Workload;
 const IDLE_SHARE_MIN: f64 = 0.1;
 
 /// A virtual machine's own page faults and I/O can count as steal too, but for less than this.
-const STEAL_SHARE_MAX: f64 = 0.33;
+pub const STEAL_SHARE_MAX: f64 = 0.33;
 
 /// Whether a hypervisor took so much CPU time away that the figures say little about the system.
 pub fn has_noisy_neighbour(measurements: &[Measurement]) -> bool {

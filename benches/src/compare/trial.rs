@@ -3,16 +3,18 @@
 //! A workload that keeps its topics uses those of the previous trial, and leaves it to the runner to delete them.
 
 use super::cluster::Cluster;
+use super::cluster::kafka::KafkaTools;
 use super::disk::{self, DiskChecks};
 use super::load::{
-    ColdBacklog, LoadContext, OperationLoad, PacedLoad, QueueConsumers, SaturatingLoad, StreamLoad,
+    ColdBacklog, JavaLoad, LoadContext, OperationLoad, PacedLoad, QueueConsumers, SaturatingLoad,
+    StreamLoad,
 };
 use super::results::{LoadStats, Measurement, Trial};
 use super::shortage::{cpu_shortage, has_noisy_neighbour};
 use super::topics::Topics;
 use super::workload::{BulkLoad, Rate, Traffic, Workload};
 use super::{memory, usage};
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use logd_client::PartitionInfo;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +26,7 @@ pub async fn run(
     cluster: &Cluster,
     workload: &Workload,
     checks: DiskChecks,
+    tools: Option<&KafkaTools>,
     progress: &dyn Fn(&str),
 ) -> Result<Trial> {
     let (topics, context) = Box::pin(prepare_topics(cluster, workload)).await?;
@@ -127,6 +130,10 @@ pub async fn run(
         (Traffic::Stream(stream), _) => {
             let mut load = StreamLoad::connect(&context, *stream).await?;
             load.run(warmup).await?;
+            let offsets = match stream.readers {
+                0 => Some(meter.topics.end_offsets().await?),
+                _ => None,
+            };
             let read_backlog = async {
                 match &backlog {
                     Some(backlog) => backlog.read(duration).await.map(Some),
@@ -142,6 +149,9 @@ pub async fn run(
                 })
             };
             meter.measure(Box::pin(both)).await?;
+            if let Some(offsets) = offsets {
+                meter.measurements[0].load.batches = Some(context.batches_since(&offsets).await?);
+            }
             if meter.measurements[0].load.unsent > 0 {
                 meter.caveats.push("fell behind".into());
             }
@@ -149,6 +159,15 @@ pub async fn run(
                 meter.measurements[0].load.deleted_records =
                     Some(meter.topics.deleted_records().await?);
             }
+            load.finish().await?
+        }
+        (Traffic::ProducerPerformance(settings), _) => {
+            let tools = tools.context("Kafka's tools are missing")?;
+            let mut load = JavaLoad::new(&context, tools, *settings)?;
+            load.run(warmup).await?;
+            let offsets = meter.topics.end_offsets().await?;
+            meter.measure(load.run(duration)).await?;
+            meter.measurements[0].load.batches = Some(context.batches_since(&offsets).await?);
             load.finish().await?
         }
         (Traffic::Operations(operations), _) => {

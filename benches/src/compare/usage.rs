@@ -62,14 +62,14 @@ impl BrokerUsage {
     }
 }
 
-/// Runs `work`, and measures the processes `pids` and this process meanwhile.
+/// Runs `work`, and measures the processes `pids` and the clients meanwhile.
 pub async fn during<T>(pids: &[u32], work: impl Future<Output = Result<T>>) -> Result<(T, Usage)> {
     let jit_before: Vec<_> = pids.iter().copied().map(jit_cpu).collect();
     let threads_before: Vec<_> = pids.iter().copied().map(ThreadTimes::read).collect();
     let started = Instant::now();
     let before = MachineTimes::read()?;
     let (mut window_start, mut window_before, mut peak_steal_share) = (started, before, None);
-    let client_before = cpu_of(std::process::id())?;
+    let client_before = client_cpu()?;
     let brokers_before: Vec<_> = pids.iter().copied().map(cpu_of).collect::<Result<_>>()?;
     let mut brokers = vec![BrokerUsage::default(); pids.len()];
     let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
@@ -91,7 +91,7 @@ pub async fn during<T>(pids: &[u32], work: impl Future<Output = Result<T>>) -> R
         }
     };
     let (elapsed, after) = (started.elapsed(), MachineTimes::read()?);
-    let client_cpu = cpu_of(std::process::id())? - client_before;
+    let client_cpu = client_cpu()? - client_before;
     for (n, (broker, &pid)) in brokers.iter_mut().zip(pids).enumerate() {
         let rounded = cpu_of(pid)?.saturating_sub(brokers_before[n]);
         let threads = ThreadTimes::read(pid).since(&threads_before[n]);
@@ -116,9 +116,19 @@ pub async fn during<T>(pids: &[u32], work: impl Future<Output = Result<T>>) -> R
     Ok((output, usage))
 }
 
+/// The CPU time of this process, and of the children that it has waited for, such as a Java producer.
+fn client_cpu() -> Result<Duration> {
+    let stat = std::fs::read_to_string("/proc/self/stat")?;
+    // The fields utime, stime, cutime and cstime of proc_pid_stat(5), which follow the command in parentheses.
+    let fields = stat.rsplit(')').next().unwrap_or_default();
+    let ticks = fields.split_whitespace().skip(11).take(4);
+    let ticks: u64 = ticks.map(str::parse::<u64>).sum::<Result<_, _>>()?;
+    Ok(Duration::from_millis(ticks * 10))
+}
+
 /// Summed over all cores.
 #[derive(Clone, Copy)]
-struct MachineTimes {
+pub(super) struct MachineTimes {
     /// Includes `stolen`.
     busy: Duration,
     idle: Duration,
@@ -126,7 +136,7 @@ struct MachineTimes {
 }
 
 impl MachineTimes {
-    fn read() -> Result<Self> {
+    pub(super) fn read() -> Result<Self> {
         Ok(Self::parse(&std::fs::read_to_string("/proc/stat")?))
     }
 
@@ -147,7 +157,7 @@ impl MachineTimes {
         }
     }
 
-    fn steal_share_since(&self, before: &Self) -> Option<f64> {
+    pub(super) fn steal_share_since(&self, before: &Self) -> Option<f64> {
         let all = (self.busy + self.idle).saturating_sub(before.busy + before.idle);
         let stolen = self.stolen.saturating_sub(before.stolen);
         (!all.is_zero()).then(|| stolen.div_duration_f64(all))

@@ -2,6 +2,7 @@
 
 use super::node::Node;
 use super::process::{self, Process};
+use super::security::Credentials;
 use crate::compare::wait::TIMEOUT;
 use anyhow::{Context, Result, ensure};
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 const CLUSTER_ID: &str = "bG9nZC1iZW5jaC1rYWZrYQ";
+const BROKER_ARTIFACT: &str = "kafka_2.13";
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// The performance options of Kafka's start script.
 const JVM_OPTIONS: [&str; 6] = [
@@ -44,28 +46,72 @@ pub struct Kafka {
     pub(super) is_suspendable: bool,
 }
 
+/// Kafka's command-line tools.
+pub struct KafkaTools {
+    java: PathBuf,
+    jars: PathBuf,
+    pub version: String,
+}
+
+impl KafkaTools {
+    pub async fn locate(options: &KafkaOptions) -> Result<Self> {
+        let (java, runtime) = locate_java()?;
+        let jars = options.jars("kafka-tools", "kafka-tools").await?;
+        let release = release_in(&jars, "kafka-tools")
+            .with_context(|| format!("{} has no kafka-tools-*.jar", jars.display()))?;
+        Ok(Self {
+            java,
+            jars: jars.canonicalize()?,
+            version: format!("Apache Kafka {release} ({runtime})"),
+        })
+    }
+
+    /// Runs a tool with the heap of `kafka-producer-perf-test.sh`, and with numbers in English notation.
+    pub fn command(&self, main_class: &str) -> Command {
+        let mut command = process::command(&self.java);
+        command
+            .args(JVM_OPTIONS)
+            .args(["-Xmx512M", "-Duser.language=en", "-Duser.country=US", "-cp"])
+            .arg(self.jars.join("*"))
+            .arg(main_class);
+        command
+    }
+}
+
+impl KafkaOptions {
+    /// The directory with the jars of a Maven artifact, which the cache holds under `name`.
+    async fn jars(&self, artifact: &str, name: &str) -> Result<PathBuf> {
+        match &self.kafka_home {
+            Some(home) if home.join("libs").is_dir() => Ok(home.join("libs")),
+            Some(jars) => Ok(jars.clone()),
+            None => fetch(artifact, name, &self.kafka_version)
+                .await
+                .context("cannot fetch Kafka; pass --kafka-home to use an existing installation"),
+        }
+    }
+}
+
+/// Returns the program and its version.
+fn locate_java() -> Result<(PathBuf, String)> {
+    const ADVICE: &str = "Kafka needs Java 17 or later: install it, set JAVA_HOME, or leave Kafka out with --system logd and without compressed-java";
+    let java = env_path("JAVA_HOME").map_or("java".into(), |home| home.join("bin/java"));
+    let runtime = process::version_of(&java)
+        .with_context(|| format!("cannot run {}. {ADVICE}", java.display()))?;
+    let major = runtime
+        .split([' ', '.', '-'])
+        .find_map(|word| word.parse::<u32>().ok());
+    ensure!(
+        major.is_none_or(|major| major >= 17),
+        "found {runtime}. {ADVICE}"
+    );
+    Ok((java, runtime))
+}
+
 impl Kafka {
     pub async fn locate(options: &KafkaOptions) -> Result<Self> {
-        const ADVICE: &str = "Kafka needs Java 17 or later: install it, set JAVA_HOME, or leave Kafka out with --system logd";
-        let java = env_path("JAVA_HOME").map_or("java".into(), |home| home.join("bin/java"));
-        let runtime = process::version_of(&java)
-            .with_context(|| format!("cannot run {}. {ADVICE}", java.display()))?;
-        let major = runtime
-            .split([' ', '.', '-'])
-            .find_map(|word| word.parse::<u32>().ok());
-        ensure!(
-            major.is_none_or(|major| major >= 17),
-            "found {runtime}. {ADVICE}"
-        );
-
-        let jars = match &options.kafka_home {
-            Some(home) if home.join("libs").is_dir() => home.join("libs"),
-            Some(jars) => jars.clone(),
-            None => fetch(&options.kafka_version)
-                .await
-                .context("cannot fetch Kafka; pass --kafka-home to use an existing installation")?,
-        };
-        let release = release_in(&jars).with_context(|| {
+        let (java, runtime) = locate_java()?;
+        let jars = options.jars(BROKER_ARTIFACT, "kafka").await?;
+        let release = release_in(&jars, BROKER_ARTIFACT).with_context(|| {
             format!(
                 "{} is not a Kafka installation: it has no kafka_2.13-*.jar",
                 jars.display()
@@ -88,11 +134,17 @@ impl Kafka {
         node: &Node,
         cluster: &[Node],
         settings: &BTreeMap<String, String>,
+        credentials: Option<&Credentials>,
         log: &Path,
     ) -> Result<Command> {
         let parent = node.directory.as_path();
         let config = parent.join("server.properties");
-        let mut text = properties(node, cluster, settings);
+        let mut text = match credentials {
+            Some(credentials) => {
+                credentials.kafka_properties() + &properties(node, cluster, "SASL_SSL", settings)
+            }
+            None => properties(node, cluster, "PLAINTEXT", settings),
+        };
         if self.is_suspendable {
             // Otherwise the controller fences the brokers after a suspension, which moves the leaders of kept topics.
             text.insert_str(0, "broker.session.timeout.ms=86400000\n");
@@ -111,7 +163,8 @@ impl Kafka {
                 CLUSTER_ID,
                 "-c",
             ])
-            .arg(&config);
+            .arg(&config)
+            .args(credentials.into_iter().flat_map(Credentials::kafka_users));
         Process::spawn("Kafka's storage tool", format, log)?
             .wait_for_success(TIMEOUT)
             .await?;
@@ -136,7 +189,12 @@ impl Kafka {
 }
 
 /// Kafka's defaults, except for majority replication and for delays that would carry work into the next trial.
-fn properties(node: &Node, cluster: &[Node], settings: &BTreeMap<String, String>) -> String {
+fn properties(
+    node: &Node,
+    cluster: &[Node],
+    protocol: &str,
+    settings: &BTreeMap<String, String>,
+) -> String {
     let Node {
         id,
         client_address,
@@ -165,7 +223,7 @@ fn properties(node: &Node, cluster: &[Node], settings: &BTreeMap<String, String>
         true => ("controller", controller),
         false => (
             "broker,controller",
-            format!("PLAINTEXT://{client_address},{controller}{more}"),
+            format!("{protocol}://{client_address},{controller}{more}"),
         ),
     };
     let mut text = format!(
@@ -207,12 +265,12 @@ pub(super) fn partition_directories(node: &Node, topics: &[String]) -> u64 {
 }
 
 /// Returns the cached jars of a release. Maven fetches them, so the user's mirrors and proxies apply.
-async fn fetch(version: &str) -> Result<PathBuf> {
+async fn fetch(artifact: &str, name: &str, version: &str) -> Result<PathBuf> {
     let cache = env_path("XDG_CACHE_HOME")
         .or_else(|| Some(env::home_dir()?.join(".cache")))
         .context("HOME is not set")?
         .join("logd-bench");
-    let jars = cache.join(format!("kafka-{version}"));
+    let jars = cache.join(format!("{name}-{version}"));
     if jars.is_dir() {
         return Ok(jars);
     }
@@ -230,6 +288,7 @@ async fn fetch(version: &str) -> Result<PathBuf> {
         .args(["--batch-mode", "--quiet", "--strict-checksums"])
         .arg("org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies")
         .args(["-DincludeScope=runtime", "-DoutputDirectory=jars"])
+        .arg(format!("-Dkafka.artifact={artifact}"))
         .arg(format!("-Dkafka.version={version}"));
     Process::spawn("Maven", maven, &cache.join("maven.log"))?
         .wait_for_success(FETCH_TIMEOUT)
@@ -241,14 +300,17 @@ async fn fetch(version: &str) -> Result<PathBuf> {
     }
 }
 
-fn release_in(jars: &Path) -> Option<String> {
+fn release_in(jars: &Path, artifact: &str) -> Option<String> {
     fs::read_dir(jars).ok()?.flatten().find_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
-        Some(
-            name.strip_prefix("kafka_2.13-")?
-                .strip_suffix(".jar")?
-                .into(),
-        )
+        let release = name
+            .strip_prefix(artifact)?
+            .strip_prefix('-')?
+            .strip_suffix(".jar")?;
+        // kafka-tools-api is another artifact.
+        release
+            .starts_with(|c: char| c.is_ascii_digit())
+            .then(|| release.into())
     })
 }
 

@@ -2,13 +2,14 @@
 
 use super::node::Node;
 use super::process;
+use super::security::Credentials;
 use anyhow::{Context, Result};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub struct Logd {
-    binary: PathBuf,
+    pub(super) binary: PathBuf,
     pub version: String,
 }
 
@@ -33,6 +34,7 @@ impl Logd {
         node: &Node,
         cluster: &[Node],
         settings: &BTreeMap<String, String>,
+        credentials: Option<&Credentials>,
     ) -> Command {
         let mut command = command(&self.binary, node);
         if cluster.len() > 1 {
@@ -50,6 +52,11 @@ impl Logd {
         }
         command.env("LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS", "0");
         command.env("LOGD_TOPICS__AUTO_CREATE", "false");
+        command.envs(
+            credentials
+                .into_iter()
+                .flat_map(Credentials::logd_environment),
+        );
         if node.is_witness {
             command.arg("--witness");
         }

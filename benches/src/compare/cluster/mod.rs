@@ -5,11 +5,12 @@ pub mod logd;
 pub mod node;
 pub mod process;
 mod removal;
+pub mod security;
 pub mod system;
 
 use super::endpoint::Endpoint;
 use super::machine::Machine;
-use super::topics::{self, Topics};
+use super::topics::Topics;
 use super::workload::Workload;
 use super::{usage, wait};
 use crate::{debug_build, page_cache};
@@ -17,8 +18,10 @@ use anyhow::{Context, Result, ensure};
 use node::Node;
 use process::Process;
 use rustix::process::Signal;
+use security::Credentials;
 use std::cell::{Cell, RefCell};
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use system::{Backend, Installation, System};
@@ -48,6 +51,8 @@ pub struct Cluster {
     directory: Option<TempDir>,
     is_suspended: Cell<bool>,
     is_logd: bool,
+    /// Set for a secured local cluster.
+    credentials: Option<Rc<Credentials>>,
     /// The topics of the current trial, or those that the current stage keeps.
     topics: RefCell<Vec<Arc<Topics>>>,
 }
@@ -56,6 +61,7 @@ impl Cluster {
     pub async fn start(
         system: &System,
         topology: Topology,
+        credentials: Option<&Rc<Credentials>>,
         data_dir: &Path,
         log_dir: &Path,
     ) -> Result<Self> {
@@ -80,12 +86,16 @@ impl Cluster {
         if let Some(last) = nodes.last_mut() {
             last.is_witness = has_witness;
         }
+        let secrets = credentials.map(Rc::as_ref);
+        let suffix = secrets.map_or("", |_| "-secured");
         let mut brokers = Vec::new();
         for node in &nodes {
-            let log = log_dir.join(format!("{name}-{}-of-{size}.log", node.id));
+            let log = log_dir.join(format!("{name}-{}-of-{size}{suffix}.log", node.id));
             let command = match installation {
-                Installation::Logd(logd) => logd.command(node, &nodes, settings),
-                Installation::Kafka(kafka) => kafka.format(node, &nodes, settings, &log).await?,
+                Installation::Logd(logd) => logd.command(node, &nodes, settings, secrets),
+                Installation::Kafka(kafka) => {
+                    kafka.format(node, &nodes, settings, secrets, &log).await?
+                }
             };
             brokers.push(Process::spawn(
                 &format!("broker {}", node.id),
@@ -101,7 +111,8 @@ impl Cluster {
             .collect();
         Ok(Self {
             name,
-            endpoint: Endpoint::plaintext(&addresses.join(",")),
+            endpoint: endpoint(&addresses.join(","), secrets)?,
+            credentials: credentials.cloned(),
             nodes,
             brokers,
             witness,
@@ -158,12 +169,21 @@ impl Cluster {
         self.processes().try_for_each(Process::check_running)
     }
 
+    /// Waits until a new cluster serves the harness's clients.
+    pub async fn finish_start(&self) -> Result<()> {
+        if let Some(credentials) = &self.credentials {
+            credentials.create_acls(&self.endpoint.bootstrap).await?;
+        }
+        self.wait_ready().await
+    }
+
     /// Waits until each local broker lists all of them as live.
-    pub async fn wait_ready(&self) -> Result<()> {
+    async fn wait_ready(&self) -> Result<()> {
         let expected = self.brokers.len();
         for address in self.endpoint.bootstrap.split(',').take(expected) {
+            let endpoint = endpoint(address, self.credentials.as_deref())?;
             wait::until("the cluster to form", async || {
-                let cluster = topics::client(address).admin().describe_cluster().await?;
+                let cluster = endpoint.client().build().admin().describe_cluster().await?;
                 let live = cluster.brokers.len();
                 ensure!(
                     live == expected,
@@ -296,5 +316,12 @@ impl Cluster {
         for process in self.processes() {
             process.signal(signal);
         }
+    }
+}
+
+fn endpoint(bootstrap: &str, credentials: Option<&Credentials>) -> Result<Endpoint> {
+    match credentials {
+        Some(credentials) => credentials.endpoint(bootstrap),
+        None => Ok(Endpoint::plaintext(bootstrap)),
     }
 }

@@ -4,6 +4,8 @@ use anyhow::{Context, Result};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
+pub const HOST: &str = "127.0.0.1";
+
 #[derive(serde::Serialize)]
 pub struct Node {
     pub id: u32,
@@ -20,7 +22,7 @@ impl Node {
     pub fn allocate(count: u32, parent: &Path) -> Result<Vec<Node>> {
         // Below the ephemeral range, where an outgoing connection could take a port before the broker binds it.
         let mut free = (rand::random_range(20_000..30_000)..32_768)
-            .map(|port| format!("127.0.0.1:{port}"))
+            .map(|port| format!("{HOST}:{port}"))
             .filter(|address| TcpListener::bind(address).is_ok());
         let mut address = || free.next().context("no free port on 127.0.0.1");
         (1..=count)

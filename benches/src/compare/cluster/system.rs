@@ -7,7 +7,7 @@ use crate::compare::results::SystemInfo;
 use anyhow::{Context, Result, bail, ensure};
 use logd_client::RetryPolicy;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -122,6 +122,18 @@ impl System {
             kafka.is_suspendable = true;
         }
         self
+    }
+
+    pub fn is_local(&self) -> bool {
+        matches!(self.backend, Backend::Local(_))
+    }
+
+    /// The program of a local logd.
+    pub fn logd_binary(&self) -> Option<&Path> {
+        match &self.backend {
+            Backend::Local(Installation::Logd(logd)) => Some(&logd.binary),
+            _ => None,
+        }
     }
 
     /// A local logd has no JIT compiler. A remote cluster may have one.

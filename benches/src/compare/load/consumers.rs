@@ -200,6 +200,7 @@ impl SharedState {
             topics,
             payloads,
             epoch,
+            timeline,
             ..
         } = &*self.context;
         let now = epoch.elapsed();
@@ -208,9 +209,9 @@ impl SharedState {
         // The lock is held until the latency is recorded, so that `catch_up` cannot return in between.
         let mut verifier = self.verifiers[group].lock();
         if let Some(stamp) = verifier.observe(partition, record.offset(), stamp)? {
-            self.latency
-                .lock()
-                .record(now.saturating_sub(stamp.intended));
+            let latency = now.saturating_sub(stamp.intended);
+            timeline.record(*epoch + now, &[latency]);
+            self.latency.lock().record(latency);
         }
         Ok(())
     }

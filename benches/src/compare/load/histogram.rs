@@ -19,6 +19,10 @@ impl LatencyHistogram {
         self.0.saturating_record(latency.as_micros() as u64);
     }
 
+    pub fn add(&mut self, other: &Self) {
+        self.0.add(&other.0).expect("the bounds are the same");
+    }
+
     pub fn count(&self) -> u64 {
         self.0.len()
     }

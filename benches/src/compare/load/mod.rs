@@ -5,23 +5,28 @@ mod consumers;
 mod histogram;
 mod operations;
 mod paced;
+mod producer_performance;
 mod producers;
 mod queue;
 mod readers;
 mod saturating;
+mod stored;
 mod stream;
+mod timeline;
 mod transport;
 mod worker;
 
 pub use cold_backlog::ColdBacklog;
 pub use operations::OperationLoad;
 pub use paced::PacedLoad;
+pub use producer_performance::JavaLoad;
 pub use queue::QueueConsumers;
 pub use saturating::SaturatingLoad;
 pub use stream::StreamLoad;
 pub use worker::Worker;
 
 use super::payload::{PayloadPool, Stamp};
+use super::results::Batches;
 use super::topics::Topics;
 use super::verifier::{RecordSet, Verifier};
 use super::wait::TIMEOUT;
@@ -42,6 +47,7 @@ pub struct LoadContext {
     /// The origin of intended send times.
     epoch: Instant,
     deliveries: Mutex<Deliveries>,
+    timeline: timeline::Recorder,
 }
 
 /// The outcomes of sent records.
@@ -84,6 +90,7 @@ impl LoadContext {
             payloads: PayloadPool::new(&workload.payload, workload.message_size)?,
             epoch: Instant::now(),
             deliveries: Mutex::default(),
+            timeline: timeline::Recorder::default(),
         })
     }
 
@@ -120,14 +127,24 @@ impl LoadContext {
 
     /// A record with a random key.
     fn keyed_record(&self, producer: usize, sequence: usize, due: Instant) -> Record {
+        let key = rand::random::<[u8; 4]>();
+        Record::value(self.value(producer, sequence, due, Some(&key))).key(key.to_vec())
+    }
+
+    fn value(&self, producer: usize, sequence: usize, due: Instant, key: Option<&[u8]>) -> Vec<u8> {
         let stamp = Stamp {
             producer,
             sequence,
             intended: due - self.epoch,
         };
-        let (key, mut value) = (rand::random::<[u8; 4]>(), Vec::new());
-        self.payloads.encode(stamp, Some(&key), &mut value);
-        Record::value(value).key(key.to_vec())
+        let mut value = Vec::new();
+        self.payloads.encode(stamp, key, &mut value);
+        value
+    }
+
+    /// Counts the batches that are stored from `offsets` on.
+    pub async fn batches_since(&self, offsets: &[i64]) -> Result<Batches> {
+        stored::scan(&self.topics, offsets, &mut |_| Ok(())).await
     }
 
     /// Reads and verifies this trial's records in all partitions. Returns their number.

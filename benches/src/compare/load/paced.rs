@@ -60,6 +60,16 @@ impl PacedLoad {
         work: impl Future<Output = Result<T>>,
     ) -> Result<(LoadStats, T)> {
         let started = Instant::now();
+        let measurement = self.measure(started, rate, work);
+        self.context.timeline.during(started, measurement).await
+    }
+
+    async fn measure<T>(
+        &self,
+        started: Instant,
+        rate: u32,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<(LoadStats, T)> {
         let producers = self.producers.clone();
         let pacer = Worker::spawn("pacer", move |stop| producers.lock().send_until(rate, stop))?;
         let output = work.await?;

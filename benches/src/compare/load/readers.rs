@@ -6,14 +6,14 @@
 
 use super::LoadContext;
 use super::histogram::LatencyHistogram;
-use crate::compare::results::{Latency, Second};
+use crate::compare::results::{Batches, Latency};
 use crate::compare::verifier::Verifier;
 use crate::compare::wait::{self, TIMEOUT};
 use anyhow::{Context, Result, bail, ensure};
 use logd_client::raw::{self, RawConnection};
 use logd_proto::messages::fetch_request::{FetchPartition, FetchTopic};
 use logd_proto::messages::{FetchRequest, FetchResponse};
-use logd_proto::record_batch::{Records, batches};
+use logd_proto::record_batch::{BatchHeader, Records, batches};
 use logd_proto::{ErrorCode, Uuid, message};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -41,26 +41,19 @@ pub struct Readers {
 struct Progress {
     latency: LatencyHistogram,
     last_arrival: Option<Instant>,
-    /// The start of the measurement, and the arrivals in each second since.
-    timeline: Option<(Instant, Vec<Second>)>,
+    /// Summed over the readers.
+    batches: Batches,
     failure: Option<anyhow::Error>,
 }
 
 impl Progress {
-    fn record(&mut self, now: Instant, latencies: &[Duration]) {
+    fn record(&mut self, now: Instant, latencies: &[Duration], headers: &[BatchHeader]) {
         for &latency in latencies {
             self.last_arrival = self.last_arrival.max(Some(now));
             self.latency.record(latency);
-            let Some((start, seconds)) = &mut self.timeline else {
-                continue;
-            };
-            let arrived = now.saturating_duration_since(*start);
-            let [arrived, due] =
-                [arrived, arrived.saturating_sub(latency)].map(|t| t.as_secs() as usize);
-            seconds.resize(seconds.len().max(arrived + 1), Second::default());
-            seconds[arrived].records += 1;
-            let highest = &mut seconds[due].latency_max_ms;
-            *highest = highest.max(latency.as_micros() as f64 / 1e3);
+        }
+        for header in headers {
+            self.batches.add(header);
         }
     }
 }
@@ -99,13 +92,15 @@ impl Readers {
         }
     }
 
-    pub fn start_timeline(&self, start: Instant) {
-        self.progress.lock().timeline = Some((start, Vec::new()));
-    }
-
-    pub fn take_timeline(&self) -> Vec<Second> {
-        let timeline = self.progress.lock().timeline.take();
-        timeline.map_or_else(Vec::new, |(_, seconds)| seconds)
+    /// The batches that each reader has received since the last call, or `None` without readers.
+    pub fn take_batches(&self) -> Option<Batches> {
+        let all = std::mem::take(&mut self.progress.lock().batches);
+        let readers = self.tasks.len() as u64;
+        (readers > 0).then(|| Batches {
+            count: all.count / readers,
+            records: all.records / readers,
+            bytes: all.bytes / readers,
+        })
     }
 
     /// Tells how many records a reader has received since the last [`Self::receive`], on average.
@@ -330,7 +325,7 @@ impl Reader {
         }
 
         let now = Instant::now();
-        let mut latencies = Vec::new();
+        let (mut latencies, mut headers) = (Vec::new(), Vec::new());
         for topic in response.responses {
             // Before version 13 a response has the name, and no id.
             let mut known = context.topics.names.iter().zip(&self.topic_ids);
@@ -343,7 +338,9 @@ impl Reader {
                 };
                 let index = context.topics.index_of(name, partition.partition_index);
                 for batch in batches(bytes) {
-                    for record in &Records::open(&batch?.1, RESPONSE_BYTES as usize)? {
+                    let (header, bytes) = batch?;
+                    headers.push(header);
+                    for record in &Records::open(&bytes, RESPONSE_BYTES as usize)? {
                         let record = record?;
                         let value = record.value.unwrap_or_default();
                         let stamp = context.payloads.decode(record.key, value);
@@ -357,28 +354,8 @@ impl Reader {
                 }
             }
         }
-        self.progress.lock().record(now, &latencies);
+        context.timeline.record(now, &latencies);
+        self.progress.lock().record(now, &latencies, &headers);
         Ok(ErrorCode::None)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stall_shows_in_every_second_in_which_records_were_due() {
-        let (start, ms) = (Instant::now(), Duration::from_millis);
-        let mut progress = Progress {
-            timeline: Some((start, Vec::new())),
-            ..Progress::default()
-        };
-        progress.record(start + ms(100), &[ms(5), ms(3)]);
-        progress.record(start + ms(2_100), &[ms(1_500), ms(700), ms(9)]);
-        progress.record(start + ms(900), &[ms(4)]);
-        progress.record(start + ms(5_000), &[]);
-        let seconds = progress.timeline.unwrap().1.into_iter();
-        let seconds: Vec<_> = seconds.map(|s| (s.records, s.latency_max_ms)).collect();
-        assert_eq!(seconds, [(3, 1_500.0), (0, 700.0), (3, 9.0)]);
     }
 }

@@ -1,6 +1,8 @@
 //! Numbers and workloads in words.
 
-use crate::compare::workload::{KeyDistributor, Operation, Rate, Traffic, Workload};
+use crate::compare::workload::{
+    Codec, KeyDistributor, Operation, Payload, Rate, Traffic, Workload,
+};
 
 /// A non-negative number with thousands separators, and with decimals only below 100.
 pub fn number(value: f64) -> String {
@@ -34,6 +36,8 @@ pub fn setup(workload: &Workload) -> String {
 
 pub fn describe(workload: &Workload) -> String {
     let mut parts = vec![setup(workload), count(workload.partitions(), "partition")];
+    parts.extend(workload.secured.then(|| "with TLS, SCRAM and ACLs".into()));
+    parts.extend((workload.payload == Payload::Events).then(|| "JSON events".into()));
     match &workload.traffic {
         Traffic::Saturating(shape) => parts.extend([
             count(shape.records_per_batch.get(), "record") + " per batch",
@@ -65,17 +69,40 @@ pub fn describe(workload: &Workload) -> String {
                 Rate::Sweep(_) => "each rate".into(),
             });
         }
-        Traffic::Stream(stream) => parts.extend([
-            count(stream.producers, "keyed producer"),
-            count(stream.readers, "consumer")
-                + match stream.fetch_sessions {
-                    true => " with fetch sessions",
-                    false => " without fetch sessions",
-                },
-            stream
-                .rate
-                .map_or("saturated".into(), |rate| count(rate, "record") + "/s"),
-        ]),
+        Traffic::Stream(stream) => {
+            let producer = if stream.keyed {
+                "keyed producer"
+            } else {
+                "producer"
+            };
+            parts.push(count(stream.producers, producer));
+            parts.extend(compression(stream.compression));
+            parts.extend([
+                format!("linger.ms={}", stream.linger_ms),
+                count(stream.readers, "consumer")
+                    + match (stream.readers, stream.fetch_sessions) {
+                        (0, _) => "",
+                        (_, true) => " with fetch sessions",
+                        (_, false) => " without fetch sessions",
+                    },
+                stream
+                    .rate
+                    .map_or("saturated".into(), |rate| count(rate, "record") + "/s"),
+            ]);
+        }
+        Traffic::ProducerPerformance(settings) => {
+            parts.push("Kafka's ProducerPerformance".into());
+            parts.extend(compression(settings.compression));
+            if !settings.throttle {
+                let records = (workload.duration_seconds * f64::from(settings.rate)).round();
+                return format!(
+                    "{}, {} at full speed.",
+                    parts.join(", "),
+                    count(records, "record")
+                );
+            }
+            parts.push(count(settings.rate, "record") + "/s");
+        }
         Traffic::Operations(operations) => parts.push(
             count(operations.clients, "client")
                 + match operations.operation {
@@ -118,6 +145,10 @@ pub fn describe(workload: &Workload) -> String {
         parts.join(", "),
         workload.duration_seconds
     )
+}
+
+fn compression(codec: Codec) -> Option<String> {
+    (codec != Codec::None).then(|| format!("compression.type={}", codec.name()))
 }
 
 #[cfg(test)]

@@ -1,8 +1,14 @@
 //! The figures reported for each kind of workload, and how they derive from a trial's measurements.
 
-use crate::compare::results::Measurement;
+use crate::compare::results::{Batches, Measurement, Second};
 use crate::compare::usage::{BrokerUsage, Usage};
-use crate::compare::workload::{Operation, Rate, RequestShape, Sweep, Traffic, Workload};
+use crate::compare::workload::{Codec, Operation, Rate, RequestShape, Sweep, Traffic, Workload};
+use crate::report::Rounds;
+use std::collections::HashSet;
+
+/// A second with a higher latency counts as a pause.
+const SLOW_MS: f64 = 100.0;
+const CPU_PER_BATCH: &str = "broker CPU per batch, µs";
 
 type Extractor = Box<dyn Fn(&[Measurement]) -> Option<f64>>;
 
@@ -67,6 +73,10 @@ pub fn of(workload: &Workload) -> Vec<Metric> {
         Traffic::Stream(stream) if !workload.keeps_topics() => {
             sustained(stream.rate.is_some(), workload.message_size)
         }
+        Traffic::Stream(stream) if stream.compression != Codec::None => {
+            compressed(stream.rate.is_some())
+        }
+        Traffic::ProducerPerformance(_) => compressed(true),
         Traffic::Stream(stream) => application("record", stream.rate.is_some()),
         Traffic::Operations(operations) => application(
             workload.unit(),
@@ -76,6 +86,14 @@ pub fn of(workload: &Workload) -> Vec<Metric> {
             ),
         ),
     };
+    metrics.extend(stored_batches(workload.message_size));
+    if workload.sweep().is_none() {
+        metrics.extend(pauses());
+        metrics.extend(cpu_split(workload));
+    }
+    // A headline may be one of the general rows.
+    let mut labels = HashSet::new();
+    metrics.retain(|metric| labels.insert(metric.label.clone()));
     let stored_bytes = workload.message_size as f64 * f64::from(workload.replication_factor());
     metrics.extend([
         Metric::single("synced appends to the disk, MB/s", |m| {
@@ -130,10 +148,7 @@ fn saturating(shape: RequestShape, message_size: usize) -> Vec<Metric> {
         Metric::single("MB/s", move |m| {
             Some(m.load.records_per_second * message_size as f64 / 1e6)
         }),
-        Metric::single("broker CPU per batch, µs", move |m| {
-            Some(cpu_per_record(m)? * per_batch)
-        }),
-        Metric::single("client CPU, cores", client_cores),
+        Metric::single(CPU_PER_BATCH, move |m| Some(cpu_per_record(m)? * per_batch)),
     ];
     if per_batch > 1.0 {
         metrics.swap(0, 1);
@@ -153,10 +168,83 @@ fn application(unit: &str, is_cpu_the_headline: bool) -> Vec<Metric> {
         Metric::single("partitions in a response", |m| {
             Some(m.load.partitions_listed? as f64)
         }),
-        Metric::single("client CPU, cores", client_cores),
     ];
     if is_cpu_the_headline {
         metrics.swap(0, 1);
+    }
+    metrics
+}
+
+fn compressed(is_cpu_the_headline: bool) -> Vec<Metric> {
+    let mut metrics = application("record", false);
+    let place = usize::from(!is_cpu_the_headline);
+    metrics.insert(place, Metric::single(CPU_PER_BATCH, cpu_per_batch));
+    metrics
+}
+
+fn stored_batches(message_size: usize) -> [Metric; 5] {
+    let of_batches = |label, value: fn(Batches) -> f64| {
+        Metric::single(label, move |m| m.load.batches.map(value))
+    };
+    [
+        Metric::single(CPU_PER_BATCH, cpu_per_batch),
+        Metric::single("batches/s", |m| {
+            let batches = m.load.batches?;
+            Some(m.load.records_per_second * batches.count as f64 / batches.records as f64)
+        }),
+        of_batches("records per batch", |b| b.records as f64 / b.count as f64),
+        of_batches("stored bytes per batch", |b| {
+            b.bytes as f64 / b.count as f64
+        }),
+        Metric::single("bytes of values / stored bytes", move |m| {
+            let batches = m.load.batches?;
+            Some(batches.records as f64 * message_size as f64 / batches.bytes as f64)
+        }),
+    ]
+}
+
+/// The tail with all seconds, and without those in which the machine paused.
+fn pauses() -> [Metric; 7] {
+    fn seconds(m: &Measurement) -> Option<impl Iterator<Item = &Second>> {
+        m.load.marked_seconds?;
+        Some(m.load.seconds.iter().filter(|second| second.has_latency()))
+    }
+    [
+        Metric::single("latency p99.9, ms", |m| Some(m.load.latency()?.p999_ms)),
+        Metric::single("unmarked seconds: p99, ms", |m| {
+            Some(m.load.unmarked_latency?.p99_ms)
+        }),
+        Metric::single("unmarked seconds: p99.9, ms", |m| {
+            Some(m.load.unmarked_latency?.p999_ms)
+        }),
+        Metric::single("unmarked seconds with a latency above 100 ms", |m| {
+            let slow = seconds(m)?.filter(|s| !s.marked && s.latency_max_ms > SLOW_MS);
+            Some(slow.count() as f64)
+        }),
+        Metric::single("marked seconds, in which the machine paused", |m| {
+            Some(m.load.marked_seconds? as f64)
+        }),
+        Metric::single("all seconds", |m| Some(seconds(m)?.count() as f64)),
+        Metric::single("median of each second's highest latency, ms", |m| {
+            Some(Rounds::from_iter(seconds(m)?.map(|s| s.latency_max_ms)).median())
+        }),
+    ]
+}
+
+fn cpu_split(workload: &Workload) -> Vec<Metric> {
+    let mut metrics = vec![
+        Metric::single("broker CPU, cores", |m| {
+            let is_local = !m.usage.brokers.is_empty();
+            is_local.then(|| broker_cpu(&m.usage) / m.usage.elapsed_seconds)
+        }),
+        Metric::single("client CPU, cores", client_cores),
+    ];
+    // The bulk load's clients run in the same process.
+    if workload.bulk_load.is_none() {
+        let label = format!("client CPU per {}, µs", workload.unit());
+        metrics.push(Metric::single(&label, |m| {
+            Some(m.usage.client_cpu_seconds * 1e6 / m.load.acknowledged as f64)
+        }));
     }
     metrics
 }
@@ -169,7 +257,7 @@ fn sustained(is_paced: bool, message_size: usize) -> Vec<Metric> {
         Metric::single("highest latency, ms", |m| Some(m.load.latency()?.max_ms)).worst(),
         Metric::single("seconds with a latency above 100 ms", |m| {
             let seconds = m.load.seconds.iter();
-            Some(seconds.filter(|s| s.latency_max_ms > 100.0).count() as f64)
+            Some(seconds.filter(|s| s.latency_max_ms > SLOW_MS).count() as f64)
         }),
         Metric::single("records due but not sent", |m| Some(m.load.unsent as f64)),
     ];
@@ -182,7 +270,6 @@ fn sustained(is_paced: bool, message_size: usize) -> Vec<Metric> {
             Some(m.load.deleted_records? as f64 * message_size as f64 / 1e6)
         }),
         Metric::single("broker CPU per record, µs", cpu_per_record),
-        Metric::single("client CPU, cores", client_cores),
     ];
     paced.into_iter().filter(|_| is_paced).chain(all).collect()
 }
@@ -192,7 +279,6 @@ fn queue_backlog() -> Vec<Metric> {
         Metric::single("acknowledged records/s", throughput),
         Metric::single("backlog, records", |m| Some(m.load.acknowledged as f64)),
         Metric::single("broker CPU per record, µs", cpu_per_record),
-        Metric::single("client CPU, cores", client_cores),
     ]
 }
 
@@ -207,7 +293,6 @@ fn fixed_rate() -> Vec<Metric> {
         Metric::single("records due but not sent", |m| Some(m.load.unsent as f64)),
         Metric::single("backlog drained in, s", |m| m.load.backlog_drain_seconds),
         Metric::single("broker CPU per record, µs", cpu_per_record),
-        Metric::single("client CPU, cores", client_cores),
     ]
 }
 
@@ -220,7 +305,6 @@ fn beside_bulk_load() -> Vec<Metric> {
         Metric::single("bulk load, MB/s", |m| {
             Some(m.load.bulk_bytes_per_second? / 1e6)
         }),
-        Metric::single("client CPU, cores", client_cores),
     ]
 }
 
@@ -295,6 +379,11 @@ fn cpu_per_record(m: &Measurement) -> Option<f64> {
     (!m.usage.brokers.is_empty()).then(|| seconds * 1e6 / m.load.acknowledged as f64)
 }
 
+/// Microseconds, summed over the brokers, for each batch that was stored.
+fn cpu_per_batch(m: &Measurement) -> Option<f64> {
+    Some(cpu_per_record(m)? * m.load.acknowledged as f64 / m.load.batches?.count as f64)
+}
+
 fn broker_cpu(usage: &Usage) -> f64 {
     usage.brokers.iter().map(|b| b.cpu_seconds).sum()
 }
@@ -309,4 +398,58 @@ fn average_cores(all: &[Measurement], cpu_seconds: fn(&Usage) -> Option<f64>) ->
 
 fn client_cores(m: &Measurement) -> Option<f64> {
     Some(m.usage.client_cpu_seconds / m.usage.elapsed_seconds)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::compare::workload;
+
+    fn value(name: &str, label: &str, measurement: &[Measurement]) -> Option<f64> {
+        let metrics = of(&workload::load(name).unwrap()[0]);
+        let metric = metrics.iter().find(|metric| metric.label == label).unwrap();
+        (metric.value)(measurement)
+    }
+
+    #[test]
+    fn cpu_time_is_divided_by_the_stored_batches() {
+        let mut all = [Measurement::default()];
+        all[0].load.acknowledged = 1_000;
+        all[0].load.batches = Some(Batches {
+            count: 20,
+            records: 1_000,
+            bytes: 100_000,
+        });
+        all[0].usage.brokers = vec![
+            BrokerUsage {
+                cpu_seconds: 0.5,
+                ..BrokerUsage::default()
+            };
+            2
+        ];
+        assert_eq!(value("compressed-1", CPU_PER_BATCH, &all), Some(50_000.0));
+        assert_eq!(
+            value("compressed-1", "bytes of values / stored bytes", &all),
+            Some(3.0)
+        );
+    }
+
+    #[test]
+    fn slow_seconds_are_counted_with_and_without_the_marked_ones() {
+        let second = |(latency_max_ms, marked)| Second {
+            latency_max_ms,
+            marked,
+            ..Second::default()
+        };
+        let seconds = [(300.0, true), (150.0, false), (9.0, false), (0.0, false)];
+        let mut all = [Measurement::default()];
+        all[0].load.seconds = seconds.map(second).into();
+        let unmarked = "unmarked seconds with a latency above 100 ms";
+        // Older results have no marks, which is not the same as no pauses.
+        assert_eq!(value("sustained-latency", unmarked, &all), None);
+        all[0].load.marked_seconds = Some(1);
+        assert_eq!(value("sustained-latency", unmarked, &all), Some(1.0));
+        let median = "median of each second's highest latency, ms";
+        assert_eq!(value("sustained-latency", median, &all), Some(150.0));
+    }
 }

@@ -3,6 +3,7 @@
 mod yaml;
 
 use anyhow::{Context, Result, ensure};
+use logd_client::Compression;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,6 +12,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 pub const SECONDS_MAX: f64 = 86_400.0;
+pub const RATE_MAX: u32 = 100_000_000;
 
 macro_rules! embed {
     ($($name:literal),*) => {
@@ -35,6 +37,14 @@ const QUEUES: &[(&str, &str)] = embed![
 const HEADLINE: &[(&str, &str)] = embed!["default-batches-60s", "default-sweep"];
 const SUSTAINED: &[(&str, &str)] =
     embed!["sustained-rate", "sustained-latency", "sustained-backlog"];
+const COMPRESSED: &[(&str, &str)] = embed![
+    "compressed-1",
+    "compressed-20",
+    "compressed-rate",
+    "compressed-java",
+    "compressed-secured"
+];
+const CODECS: &[(&str, &str)] = embed!["codec-lz4", "codec-snappy", "codec-zstd", "codec-gzip"];
 const APPLICATIONS: &[(&str, &str)] = embed![
     "keyed-stream",
     "steady-stream",
@@ -57,7 +67,8 @@ const OTHERS: &[(&str, &str)] = embed![
     "beside-cold-consumer",
     "partitions-10000",
     "wide-consumers-1000",
-    "wide-consumers-10000"
+    "wide-consumers-10000",
+    "sustained-one-producer"
 ];
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -86,6 +97,9 @@ pub struct Workload {
     /// The size of another topic, which a consumer reads from the disk beside the stream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cold_backlog_bytes: Option<u64>,
+    /// Whether the cluster requires TLS and SCRAM, and enforces ACLs.
+    #[serde(default)]
+    pub secured: bool,
 }
 
 /// A share of the rate that the first system has reached in another workload. Every system is offered it.
@@ -134,6 +148,8 @@ impl BulkLoad {
 #[serde(rename_all = "snake_case")]
 pub enum Payload {
     File(PathBuf),
+    /// Compressible JSON events.
+    Events,
     /// `pool_size` values, each random for the first `ratio` of its length and zero after that.
     Random {
         ratio: f64,
@@ -155,10 +171,53 @@ pub enum Traffic {
     Saturating(RequestShape),
     /// Open loop: librdkafka clients on a schedule.
     Paced { clients: Clients, rate: Rate },
-    /// Keyed records from idempotent producers, to consumers that each read all of them.
+    /// Records from idempotent producers, to consumers that each read all of them.
     Stream(Stream),
     /// Closed loop: clients that each repeat one operation.
     Operations(Operations),
+    /// Kafka's own load generator.
+    ProducerPerformance(ProducerPerformance),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ProducerPerformance {
+    /// The records to send for each second of the duration.
+    pub rate: u32,
+    /// Whether they are sent at that rate, or as fast as possible.
+    #[serde(default = "enabled")]
+    pub throttle: bool,
+    #[serde(default)]
+    pub compression: Codec,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Codec {
+    #[default]
+    None,
+    Gzip,
+    Snappy,
+    Lz4,
+    Zstd,
+}
+
+impl Codec {
+    pub fn name(self) -> &'static str {
+        Compression::from(self).name()
+    }
+}
+
+impl From<Codec> for Compression {
+    fn from(codec: Codec) -> Self {
+        match codec {
+            Codec::None => Self::None,
+            Codec::Gzip => Self::Gzip,
+            Codec::Snappy => Self::Snappy,
+            Codec::Lz4 => Self::Lz4,
+            Codec::Zstd => Self::Zstd,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -173,6 +232,17 @@ pub struct Stream {
     /// In a closed loop, the producers wait while the readers lag by more records, on average.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_max: Option<u32>,
+    /// Without keys, each producer fills one batch after another.
+    #[serde(default = "enabled")]
+    pub keyed: bool,
+    #[serde(default)]
+    pub compression: Codec,
+    #[serde(default = "java_linger_ms")]
+    pub linger_ms: u32,
+}
+
+fn java_linger_ms() -> u32 {
+    5
 }
 
 fn enabled() -> bool {
@@ -276,9 +346,27 @@ impl Workload {
 
     /// Whether the topics last from the cluster's warm-up to the last round, instead of for one trial.
     pub fn keeps_topics(&self) -> bool {
-        matches!(self.traffic, Traffic::Stream(_) | Traffic::Operations(_))
-            && self.topic_config.is_empty()
+        matches!(
+            self.traffic,
+            Traffic::Stream(_) | Traffic::Operations(_) | Traffic::ProducerPerformance(_)
+        ) && self.topic_config.is_empty()
             && self.cold_backlog_bytes.is_none()
+    }
+
+    /// Replaces a fixed rate, or one that another workload decides. Returns false if the workload has neither.
+    pub fn set_rate(&mut self, new: u32) -> bool {
+        match &mut self.traffic {
+            Traffic::Stream(stream) if stream.rate.is_some() || self.rate_of.is_some() => {
+                (stream.rate, self.rate_of) = (Some(new), None);
+            }
+            Traffic::Paced {
+                rate: Rate::Fixed { rate, .. },
+                ..
+            }
+            | Traffic::ProducerPerformance(ProducerPerformance { rate, .. }) => *rate = new,
+            _ => return false,
+        }
+        true
     }
 
     pub fn has_retention(&self) -> bool {
@@ -350,13 +438,17 @@ pub fn load(argument: &str) -> Result<Vec<Workload>> {
         .chain(OTHERS)
         .chain(QUEUES)
         .chain(APPLICATIONS)
-        .chain(SUSTAINED);
+        .chain(SUSTAINED)
+        .chain(COMPRESSED)
+        .chain(CODECS);
     let built_in: Vec<_> = match argument {
         "all" => all.collect(),
         "small-batches" => SMALL_BATCHES.iter().collect(),
         "headline" => HEADLINE.iter().collect(),
         "applications" => APPLICATIONS.iter().collect(),
         "sustained" => SUSTAINED.iter().collect(),
+        "compressed" => COMPRESSED.iter().collect(),
+        "codecs" => CODECS.iter().collect(),
         "queues" => QUEUES.iter().collect(),
         _ => all.filter(|(name, _)| *name == argument).collect(),
     };

@@ -3,9 +3,11 @@
 //! Every field takes effect or is an error.
 
 use super::{
-    Backlog, BulkLoad, Clients, KeyDistributor, Operations, Payload, Queue, Rate, RelativeRate,
-    RequestShape, SECONDS_MAX, Stream, Sweep, Traffic, Workload, in_range,
+    Backlog, BulkLoad, Clients, KeyDistributor, Operations, Payload, ProducerPerformance, Queue,
+    RATE_MAX, Rate, RelativeRate, RequestShape, SECONDS_MAX, Stream, Sweep, Traffic, Workload,
+    in_range,
 };
+use crate::compare::events::EVENT_BYTES_MIN;
 use crate::compare::payload::STAMP_BYTES;
 use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
@@ -14,7 +16,6 @@ use std::path::Path;
 
 /// Each librdkafka client runs several threads.
 const CLIENTS_MAX: u64 = 1_000;
-const RATE_MAX: u32 = 100_000_000;
 /// Within the default batch size limits of librdkafka and of the brokers.
 const BATCH_BYTES_MAX: usize = 990_000;
 /// An upper bound for a record's framing inside a batch.
@@ -58,6 +59,9 @@ struct WorkloadFile {
     rate_of: Option<RelativeRate>,
     #[serde(rename = "coldBacklogGB")]
     cold_backlog_gb: Option<f64>,
+    json_events: Option<bool>,
+    producer_performance: Option<ProducerPerformance>,
+    secured: Option<bool>,
 }
 
 pub fn parse(bytes: &[u8], path: &Path) -> Result<Workload> {
@@ -90,6 +94,7 @@ pub fn parse(bytes: &[u8], path: &Path) -> Result<Workload> {
         topic_config: file.topic_config.clone().unwrap_or_default(),
         rate_of: file.rate_of()?,
         cold_backlog_bytes: file.cold_backlog_bytes()?,
+        secured: file.secured.unwrap_or(false),
     })
 }
 
@@ -118,7 +123,10 @@ impl WorkloadFile {
         if self.use_randomized_payloads == Some(true) {
             reject(
                 "with useRandomizedPayloads",
-                &[("payloadFile", self.payload_file.is_some())],
+                &[
+                    ("payloadFile", self.payload_file.is_some()),
+                    ("jsonEvents", self.json_events == Some(true)),
+                ],
             )?;
             let pool_size = self.randomized_payload_pool_size.unwrap_or(1);
             return Ok(Payload::Random {
@@ -149,6 +157,15 @@ impl WorkloadFile {
                 ),
             ],
         )?;
+        if self.json_events == Some(true) {
+            reject(
+                "with jsonEvents",
+                &[("payloadFile", self.payload_file.is_some())],
+            )?;
+            let sizes = EVENT_BYTES_MIN..=BATCH_BYTES_MAX;
+            in_range("messageSize with jsonEvents", self.message_size, sizes)?;
+            return Ok(Payload::Events);
+        }
         let Some(name) = &self.payload_file else {
             return Ok(Payload::INCOMPRESSIBLE);
         };
@@ -181,10 +198,11 @@ impl WorkloadFile {
             self.saturate.is_some(),
             self.stream.is_some(),
             self.repeat.is_some(),
+            self.producer_performance.is_some(),
         ];
         ensure!(
             kinds.into_iter().filter(|&is_set| is_set).count() == 1,
-            "set exactly one of producerRate, sweep, saturate, stream and repeat"
+            "set exactly one of producerRate, sweep, saturate, stream, repeat and producerPerformance"
         );
         let rate = match (self.producer_rate, self.sweep) {
             (None, None) => return self.without_librdkafka(),
@@ -214,14 +232,33 @@ impl WorkloadFile {
         let clients = 1..=CLIENTS_MAX as u32;
         let (field, traffic) = if let Some(stream) = self.stream {
             in_range("stream.producers", stream.producers, clients.clone())?;
-            in_range("stream.readers", stream.readers, clients)?;
+            in_range("stream.readers", stream.readers, 0..=*clients.end())?;
+            in_range("stream.lingerMs", stream.linger_ms, 0..=10_000)?;
             in_range("stream.rate", stream.rate.unwrap_or(1), 1..=RATE_MAX)?;
             in_range("stream.lagMax", stream.lag_max.unwrap_or(1), 1..=u32::MAX)?;
             let lag_max = ("stream.lagMax", stream.lag_max.is_some());
             if self.is_paced_stream() {
                 reject("at a fixed rate", &[lag_max])?;
             }
+            if stream.readers == 0 {
+                let sessions = ("stream.fetchSessions", !stream.fetch_sessions);
+                reject("without readers", &[lag_max, sessions])?;
+                ensure!(
+                    self.topic_config.is_none() && self.cold_backlog_gb.is_none(),
+                    "stream.readers must be at least 1 with topicConfig or coldBacklogGB"
+                );
+            }
             ("stream", Traffic::Stream(stream))
+        } else if let Some(settings) = self.producer_performance {
+            in_range("producerPerformance.rate", settings.rate, 10..=RATE_MAX)?;
+            ensure!(
+                self.json_events == Some(true) && self.topics.unwrap_or(1) == 1,
+                "producerPerformance needs jsonEvents and one topic"
+            );
+            (
+                "producerPerformance",
+                Traffic::ProducerPerformance(settings),
+            )
         } else if let Some(operations) = self.repeat {
             in_range("repeat.clients", operations.clients, clients)?;
             ("repeat", Traffic::Operations(operations))
@@ -433,7 +470,7 @@ mod tests {
 
     #[test]
     fn built_in_workloads_are_valid() {
-        assert_eq!(super::super::load("all").unwrap().len(), 35);
+        assert_eq!(super::super::load("all").unwrap().len(), 45);
     }
 
     #[test]
@@ -444,7 +481,19 @@ mod tests {
         };
         assert_eq!((parsed.rate, parsed.fetch_sessions), (None, true));
         for (fields, expected) in [
-            ("stream: {producers: 1, readers: 0}", "stream.readers must"),
+            (
+                "stream: {producers: 0, readers: 1}",
+                "stream.producers must",
+            ),
+            (
+                "stream: {producers: 1, readers: 0, lagMax: 9}",
+                "no effect without readers",
+            ),
+            (
+                "stream: {producers: 1, readers: 1, compression: lzo}",
+                "zstd",
+            ),
+            ("producerPerformance: {rate: 100}", "needs jsonEvents"),
             (
                 "stream: {producers: 1, readers: 1, rate: 0}",
                 "stream.rate must",
@@ -464,6 +513,16 @@ mod tests {
             let error = format!("{:#}", with(fields).unwrap_err());
             assert!(error.contains(expected), "{fields}: {error}");
         }
+    }
+
+    #[test]
+    fn only_a_fixed_or_derived_rate_can_be_replaced() {
+        let load = |name| super::super::load(name).unwrap().remove(0);
+        let mut derived = load("sustained-latency");
+        assert!(derived.set_rate(7) && derived.rate_of.is_none());
+        assert!(matches!(derived.traffic, Traffic::Stream(stream) if stream.rate == Some(7)));
+        assert!(load("single-record").set_rate(7));
+        assert!(!load("sustained-rate").set_rate(7) && !load("load-sweep").set_rate(7));
     }
 
     #[test]
