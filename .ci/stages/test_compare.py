@@ -201,6 +201,46 @@ class CompareTest(unittest.TestCase):
         self.assertEqual(len(list(self.out.glob("*-by-time.svg"))), 2)
         self.assertIn("warning: logd-bench is a debug build", self.log.read_text())
 
+    def test_a_given_rate_and_marked_seconds(self) -> None:
+        self.start(self.logd, "sustained-rate", "--rate=200")
+        self.expect_exit(1, "--rate needs a workload with a fixed rate")
+
+        self.start(self.logd, "sustained-latency", "single-record", "--brokers=1", "--rate=200", "--duration=1.5", "--warmup=0")
+        self.expect_exit(0, "median of each second's highest latency")
+        for measurement in (trial["measurements"][0] for trial in self.trials()):
+            self.assertEqual(measurement["offered_rate"], 200)
+            marks = [second["marked"] for second in measurement["seconds"] if second["latency_max_ms"] > 0]
+            self.assertEqual(measurement["marked_seconds"], sum(marks))
+            self.assertEqual(measurement["unmarked_latency"] is None, all(marks))
+            if not any(marks):
+                self.assertEqual(measurement["unmarked_latency"], measurement["end_to_end_latency"])
+
+    def check_compressed_batches(self, trials: int) -> None:
+        self.assertEqual(len(self.trials()), trials)
+        for trial in self.trials():
+            measurement = trial["measurements"][0]
+            batches = measurement["batches"]
+            self.assertEqual(batches["records"], measurement["acknowledged"], trial["workload"])
+            self.assertGreaterEqual(trial["verified_records"], batches["records"], trial["workload"])
+            self.assertLess(batches["bytes"], 300 * batches["records"], trial["workload"])
+
+    def test_compressed_batches(self) -> None:
+        short = "--brokers=1", "--rate=5000", "--duration=0.3", "--warmup=0", f"--kafka-home={args.tools / 'java'}"
+        self.start(self.logd, "compressed-1", "compressed-20", "compressed-java", "codecs", *short)
+        self.expect_exit(0, "compressed-java: broker CPU per batch")
+        self.check_compressed_batches(7)
+
+    def test_secured_clusters(self) -> None:
+        short = "--rate=5000", "--duration=0.3", "--warmup=0"
+        self.start(self.logd, "compressed-secured", *short)
+        self.expect_exit(0, "with TLS, SCRAM and ACLs")
+        self.check_compressed_batches(1)
+
+        kafka = "--system=kafka", f"--kafka-home={args.tools / 'java'}", f"--brokers={3 if args.full else 1}"
+        self.start(*kafka, "compressed-1", "--secured", *short, PATH=f"{args.logd.parent}:{os.environ['PATH']}")
+        self.expect_exit(0, "with TLS, SCRAM and ACLs")
+        self.check_compressed_batches(1)
+
     def test_launch_stops_restarted_brokers(self):
         launch = [args.bench, "launch", self.logd, "--brokers=3", f"--data-dir={self.data}", f"--out={self.out}"]
         self.spawn([*launch, "--", "scale", "--replicas=3", "--partitions=3", "--idle=0"], {})
