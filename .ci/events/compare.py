@@ -1,4 +1,4 @@
-"""Runs every client through every event on logd and on Apache Kafka, and fails if a cell is worse on logd. docs/client-behavior.md has the method."""
+"""Runs every client through every event on logd and on Apache Kafka, and fails if a cell is worse on logd. README.md has the method."""
 
 import argparse
 import pathlib
@@ -23,7 +23,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--results", type=pathlib.Path, help="where Kafka's runs are saved, and reused until the test or a client changes")
     parser.add_argument("--events", nargs="+", choices=EVENTS, default=list(EVENTS))
     parser.add_argument("--clients", nargs="+", choices=LIBRARIES, default=list(LIBRARIES))
-    parser.add_argument("--page", type=pathlib.Path, help="write the tables to this Markdown file, replacing its earlier ones")
+    parser.add_argument("--write", action="store_true", help="rewrite RESULTS.md, and the summary in the manual")
     driver.add_shard_option(parser, "events")
     options = driver.parse(parser)
     options.events = options.shard.of(options.events)
@@ -72,8 +72,8 @@ def main() -> None:
     for cell in cells:
         if cell.worse() or cell.differs_as_expected():
             print(table.explain(cell))
-    if options.page:
-        table.write(options.page, cells)
+    if options.write:
+        table.write(cells)
     print(table.summary(cells))
     sys.exit(1 if any(cell.worse() for cell in cells) else 0)
 

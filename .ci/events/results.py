@@ -22,7 +22,7 @@ VERSIONS = ["kcat -V", "node --version", "java --version", "go version", "python
 
 
 def setup_key() -> str:
-    files = sorted(path for pattern in SOURCES for path in CI.glob(pattern) if path.is_file() and path != EXPECTED and path.suffix != ".pyc")
+    files = sorted(path for pattern in SOURCES for path in CI.glob(pattern) if path.is_file() and path != EXPECTED and path.suffix not in (".pyc", ".md"))
     parts = [(str(path.relative_to(CI)), path.read_bytes()) for path in files] + [(line, subprocess.check_output(line.split())) for line in VERSIONS]
     return hashlib.sha256(repr(parts).encode()).hexdigest()[:12]
 
