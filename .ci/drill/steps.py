@@ -1,4 +1,4 @@
-"""The procedures of docs/operating.md, docs/replacing-a-broker.md and docs/zones.md. Each returns the copy that it caused."""
+"""The procedures of docs/operating.md, docs/runbooks.md and docs/zones.md. Each returns the copy that it caused."""
 
 import time
 from collections.abc import Callable, Sequence
