@@ -52,7 +52,7 @@ class InputsTest(unittest.TestCase):
     def test_every_test_is_an_input_of_a_stage_that_runs_it(self):
         """A file that fails this is reached in a way that runner/inputs.py does not follow."""
         read = set().union(*(paths for name, paths in self.paths.items() if name not in READ_EVERYTHING))
-        of_the_python_stage = re.compile(r"\.ci/(run$|verified.json|runner/|stages/test_manual_output)")
+        of_the_python_stage = re.compile(r"\.ci/(run$|verified.json|runner/|stages/test_manual_)")
         self.assertEqual({path for path in self.files.keys() - read if not of_the_python_stage.match(path)}, set())
         self.assertLessEqual(READ_EVERYTHING | COMPILE_RUST_TESTS, {name for stage in ALL for name in (stage.name, stage.family)})
 

@@ -10,7 +10,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-from collections import deque
 from pathlib import Path
 
 from harness import driver
@@ -65,7 +64,7 @@ def run_page(name: str) -> None:
     page, home = DOCS / name, Path.cwd()
     environment = {"PATH": f"{home.parent}/bin:{os.environ['PATH']}", "HOME": str(home), "PWD": str(home), "TERM": "xterm", "LANG": "C.UTF-8"}
     environment |= {"NO_COLOR": "1", "AWS_EC2_METADATA_DISABLED": "true"}
-    shell = Shell(page, environment, deque(command for command in commands_of(page) if not command.exemption), dict(PLACEHOLDERS))
+    shell = Shell.of(page, environment, dict(PLACEHOLDERS))
     try:
         SCENARIOS.get(name, three_brokers)(shell)
         shell.finish()

@@ -20,6 +20,8 @@ from stages.manual_shell import BLOCK, PASSWORD, Shell, commands_of
 DOCS = ROOT / "docs"
 FILE_NAME = re.compile(r"`([\w/.-]+\.\w+)`:\n\n\Z")
 SECURED_SECTION = "## Connect to a secured cluster"
+# Its blocks are fragments. The stage `testcontainers` runs the whole programs.
+TESTCONTAINERS_SECTION = "## Testcontainers"
 # The guides must name the client versions that the rest of CI tests.
 PINNED_VERSION = re.compile(r"(?:confluent-kafka|pytest)==[\d.]+|franz-go v[\d.]+|(?<=kafka-clients</artifactId><version>)[\d.]+")
 PIN_FILES = ("deps/requirements.txt", "deps/pom.xml", "applications/deps/pytest.txt", "clients/go/go.mod")
@@ -34,7 +36,7 @@ DOWNLOADS = {
 
 def save_files(text: str, directory: Path) -> None:
     """Writes the named code blocks. A later block replaces an earlier one of the same name."""
-    for block in BLOCK.finditer(text):
+    for block in BLOCK.finditer(text.partition(TESTCONTAINERS_SECTION)[0]):
         if block["language"] not in ("sh", "output"):
             name = FILE_NAME.search(text[: block.start()])
             assert name, f"the sentence before this block does not end with a file name:\n{block['text'][:200]}"
@@ -101,7 +103,7 @@ def first_application(consumer_key: str) -> Callable[[Shell], None]:
         save_files(plain, Path.cwd())
         consumer = shell.serve(shell.take(consumer_key))
         shell.wait("logctl group describe billing | grep -E '^orders +2 +2 +2 +0 '")
-        shell.run(shell.take("group lag"))
+        shell.run("logctl group lag billing", shows="Stable")
         consumer.send_signal(signal.SIGINT)
         assert consumer.process and consumer.process.wait(DEADLINE) in (0, 130), f"the consumer failed:\n{consumer.log_tail()}"
         shell.run("logctl group describe billing", shows="Empty")

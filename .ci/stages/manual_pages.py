@@ -1,9 +1,11 @@
 """What each page of the manual assumes: brokers, topics, files and failures.
 
 A scenario prepares those, and handles the commands that keep running or should fail. All other commands run unchanged.
+It adds nothing within a procedure unless it quotes the page; see manual_procedures.py.
 """
 
 import json
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 
@@ -34,10 +36,10 @@ def three_brokers(shell: Shell, flags: str = "") -> None:
     shell.run(f"logctl dev up -n 3 {flags}; {ORDERS}; {HEALTHY}")
 
 
-def machine(shell: Shell, number: int, line: str, **variables: str) -> Server:
+def machine(shell: Shell, number: int, line: str, values: dict[str, str] | None = None, /, **variables: str) -> Server:
     """Starts a broker with a loopback address and a data directory of its own."""
     addresses = {f"LOGD_{name}__ADDR": f"127.0.0.{number}:{port}" for name, port in (("KAFKA", 9092), ("ADMIN", 9644), ("RPC", 9645))}
-    return shell.serve(line, LOGD_NODE__DATA_DIR=f"data-{number}", **addresses, **variables)
+    return shell.serve(line, values, LOGD_NODE__DATA_DIR=f"data-{number}", **addresses, **variables)
 
 
 def wait_ready(shell: Shell, *numbers: int) -> None:
@@ -133,13 +135,11 @@ def backups(shell: Shell) -> None:
     dump = "logctl consume orders --offset start -e -o json | sort"
     three_brokers(shell)
     shell.run(f"echo value | logctl produce orders -p 2 -k key -H name=value; {dump} >original")
-    on_each_broker("verify", "tar")
+    with shell.page_says("Stop **all** brokers, then archive or snapshot each data directory"):
+        on_each_broker("verify", "tar")
     shell.run("logctl topic delete orders")
-    on_each_broker("mkdir", "find", "tar")
-    shell.run(f"{dump} | cmp original")
-    shell.run_until("logctl apply")
-    shell.run("logctl dev down --volumes; logctl dev up -n 3")
-    shell.finish()
+    with shell.page_says("give every broker its own copy from the same backup, and start the brokers"):
+        on_each_broker("mkdir", "find", "tar")
     shell.run(f"{dump} | cmp original")
 
 
@@ -183,9 +183,8 @@ def disaster_recovery(shell: Shell) -> None:
 
     shell.run("logctl dev down --volumes")
     primary = mirror_source(shell, "primary")
-    shell.run_until("mirror status")
-    wait_mirrored(shell)
     shell.run_until("mirror failover")
+    wait_mirrored(shell)
     primary.kill()
     shell.finish()
     check_promoted(shell)
@@ -202,7 +201,7 @@ def full_disk(shell: Shell) -> None:
     shell.run("logctl dev kill 1; LOGD_STORAGE__RESERVE_BYTES=1000TiB logctl dev start 1")
     shell.wait("logctl cluster health | grep full")
     shell.run(shell.take("cluster health"), status=6, shows="full")
-    shell.run(shell.take("topic delete").replace("TOPIC", "unused"))
+    shell.run(shell.take("topic delete"), values={"TOPIC": "unused"})
 
 
 def install_service(shell: Shell) -> None:
@@ -225,32 +224,37 @@ def installing(shell: Shell) -> None:
     install_service(shell)
     broker, witness = shell.take("# on a and b"), shell.take("--witness")
     Path("logd.toml").write_text(shell.example("single_copy"))
-    for number, line in enumerate((broker, broker, witness), 1):
-        machine(shell, number, line)
-    wait_ready(shell, 1, 2, 3)
-    shell.run(f"{HEALTHY}; logctl topic create orders -r 1; seq 10 | logctl produce orders; {BILLING}")
+    with shell.page_says("on a and b"):
+        for number, line in enumerate((broker, broker, witness), 1):
+            machine(shell, number, line)
+        wait_ready(shell, 1, 2, 3)
+        shell.run(HEALTHY)
     shell.run(shell.take("node list"), shows="witness")
+    with shell.page_says("To convert a running cluster"):
+        shell.run(f"logctl topic create orders -r 1; seq 10 | logctl produce orders; {BILLING}")
 
 
 @scenario
 def locks(shell: Shell) -> None:
     shell.run("logctl dev up --zookeeper; ln -s /bin/true export.sh")
     shell.run_until("lock list")
-    shell.serve("logctl lock run nightly -- sh -c 'touch held; sleep infinity'")
-    shell.wait("test -e held")
+    with shell.page_says("the holder, and who waits"):
+        shell.serve("logctl lock run nightly -- sh -c 'touch held; sleep infinity'")
+        shell.wait("test -e held")
 
 
 @scenario
 def logctl(shell: Shell) -> None:
     shell.run("""
-        mkdir bucket; LOGD_REMOTE__URL=file://$PWD/bucket logctl dev up -n 3 --zookeeper --s3; . .logd/s3.env
+        logctl dev up -n 3 --zookeeper --s3; . .logd/s3.env
         echo order-1,5 >export.csv; echo '{}' >order.json; echo job >job.jar; mkdir logs
         for topic in bills old-orders; do logctl topic create $topic; echo 1 | logctl produce $topic; done
         for group in billing billing-v1 audit; do logctl group seek $group --topic old-orders --to start --execute; done
         for node in /solr/config /app/config /app/mode{,,,}; do logctl tree set $node value --parents; done
     """)
     shell.run_until("topic offsets")
-    shell.run("seq 1300 | logctl produce orders -p 0")
+    with shell.page_says("records below offset 1200"):
+        shell.run("seq 1300 | logctl produce orders -p 0")
     shell.run(shell.take("logctl tail"), shows="42 cents", interrupt=True)
     shell.run(shell.take("--keep-partitions"))
     shell.run("for topic in orders orders-copy; do logctl consume $topic --offset start -e -f '%p %k %v\\n' | sort >$topic; done; cmp orders orders-copy")
@@ -260,22 +264,15 @@ def logctl(shell: Shell) -> None:
     open_transaction("bills")
 
     watch = shell.take("tree watch")
-    shell.serve("sh -c 'until [ -e watched ]; do logctl tree set /app/mode active; sleep 0.5; done; touch stopped'")
+    with shell.page_says("one line per change"):
+        shell.serve("sh -c 'until [ -e watched ]; do logctl tree set /app/mode active; sleep 0.5; done; touch stopped'")
     shell.run(watch, shows="/app/mode", interrupt=True)
-    shell.wait("touch watched; test -e stopped")
+    with shell.page_says("one line per change"):
+        shell.wait("touch watched; test -e stopped")
+    shell.run_until("tree copy")
     machine(shell, 9, "logd", LOGD_ZOOKEEPER__LISTEN="127.0.0.9:2181")
     wait_ready(shell, 9)
     shell.run("logctl tree set /solr/config value --parents --zookeeper zk-1:2181")
-
-    shell.run_until("backup status")
-    shell.run("logctl topic alter orders -c logd.backup.enable=true")
-    restore = shell.take("cluster restore").replace("s3://backups/prod", "file://$PWD/bucket")
-    shell.run(f"""
-        logctl consume orders-restored -e | sort >restored; test -s restored
-        logctl dev down --volumes; mkdir new-bucket; export LOGD_REMOTE__URL=file://$PWD/new-bucket; logctl dev up -n 3
-        {restore}
-        logctl consume orders -e | sort | cmp restored; unset LOGD_REMOTE__URL
-    """)
 
     shell.run_until("--tls ca.crt")
     shell.run("logctl dev down")
@@ -288,14 +285,15 @@ def logctl(shell: Shell) -> None:
     Path(".config/logctl/profiles").write_text(shell.example("[production]"))
     login = f"sasl.mechanism=SCRAM-SHA-512\nsasl.username=ann\nsasl.password={PASSWORD}\n"
     Path("client.properties").write_text(f"security.protocol=SASL_SSL\nssl.ca.location=ca.crt\n{login}")
-    shell.run_until("ca init")
+    shell.run_until("logctl top ")
     secured.stop()
 
-    shell.run(f"rm -r pki; logctl dev up; {HEALTHY}")
+    shell.run(f"logctl dev up; {HEALTHY}")
     shell.run(shell.take("logctl top"), shows="CPU", interrupt=True)
-    Path("zshrc").write_text(f"autoload compinit; compinit -u\n{shell.take('completion zsh')}")
-    Path("config.fish").write_text(shell.take("completion fish"))
-    shell.run("zsh zshrc; fish config.fish")
+    with shell.page_says("in ~/.zshrc, after compinit"):
+        shell.run(shlex.join(["zsh", "-c", f"autoload compinit; compinit -u; {shell.take('completion zsh')}"]))
+    with shell.page_says("source # in ~/.config/fish/config.fish"):
+        shell.run(shlex.join(["fish", "-c", shell.take("completion fish")]))
 
 
 @scenario
@@ -303,10 +301,12 @@ def migrating_from_kafka(shell: Shell) -> None:
     source = mirror_source(shell, "old")
     Path("/etc/logd/mirror/old.properties").write_text(shell.example("old.properties"))
     shell.run_until("mirror status")
-    wait_mirrored(shell)
+    with shell.page_says("repeat until the lag is near 0"):
+        wait_mirrored(shell)
     shell.run(shell.take("mirror verify"), shows="6000")
     shell.run_until("logctl apply")
-    shell.run(r"sed -i '/^\[\[topics]]/,/^$/d' resources.toml")
+    with shell.page_says("Remove its `[[topics]]`"):
+        shell.run(r"sed -i '/^\[\[topics]]/,/^$/d' resources.toml")
     shell.run_until("config check")
     check_promoted(shell)
     shell.run("logctl quota list; logctl dev down", shows="reports")
@@ -329,9 +329,10 @@ def migrating_from_kafka(shell: Shell) -> None:
 @scenario
 def mirroring(shell: Shell) -> None:
     mirror_source(shell, "old")
-    for command in ("status", "promote"):
+    for command, words in (("status", "repeat until the lag is 0"), ("promote", "once the topic is mirroring again")):
         shell.run_until(f"mirror {command}")
-        wait_mirrored(shell)
+        with shell.page_says(words):
+            wait_mirrored(shell)
     shell.finish()
     check_promoted(shell)
 
@@ -340,8 +341,7 @@ def mirroring(shell: Shell) -> None:
 def operating(shell: Shell) -> None:
     start = shell.take("logd --insecure")
     for number in (1, 2, 3):
-        line = start.replace("advertise kafka-1", f"advertise kafka-{number}").replace("0.0.0.0", f"127.0.0.{number}")
-        machine(shell, number, line.replace("/var/lib/logd", f"data-{number}"))
+        machine(shell, number, start, {"advertise kafka-1": f"advertise kafka-{number}", "0.0.0.0": f"127.0.0.{number}", "/var/lib/logd": f"data-{number}"})
     wait_ready(shell, 1, 2, 3)
     shell.run(f"{HEALTHY}; {ORDERS}; {HEALTHY}")
     shell.run_until("rebalance plan")
@@ -358,35 +358,23 @@ def operating(shell: Shell) -> None:
 
 
 @scenario
-def replacing_a_broker(shell: Shell) -> None:
-    three_machines(shell)
-    add_machine(shell, 4)
-    shell.run("logctl partition move orders/0 --to 2,3,4 --watch")
-    add_machine(shell, 5)
-
-
-@scenario
 def s3(shell: Shell) -> None:
     printed = shell.run(shell.take("dev up"))
-    shell.run("\n".join(line for line in printed.splitlines() if line.strip().startswith("export ")))
+    with shell.page_says("export lines; paste them"):
+        shell.run("\n".join(line for line in printed.splitlines() if line.strip().startswith("export ")))
     shell.run(shell.take("aws s3 cp"), shows="hello")
     shell.run("logctl dev down --volumes; logctl dev up --secure --s3; export LOGCTL_TLS=.logd/pki/admin")
 
 
 @scenario
-def schema_registry(_shell: Shell) -> None:
+def schemas(_shell: Shell) -> None:
     """The page starts its own cluster."""
 
 
 @scenario
 def security(shell: Shell) -> None:
-    broker = secured_broker(shell)
+    secured_broker(shell)
     shell.run("export LOGCTL_TLS=pki/admin")
-    shell.run_until("user key create")
-    broker.stop()
-    machine(shell, 1, "logd --config secured.toml", LOGD_S3__LISTEN="127.0.0.1:9000", LOGD_S3__KEY_FILE="/etc/logd/s3.key")
-    wait_ready(shell, 1)
-    shell.run(HEALTHY)
 
 
 @scenario

@@ -131,9 +131,11 @@ def production_cluster(shell: Shell, addresses: dict[str, str]) -> Iterator[None
     try:
         start_hosts(shell, addresses, hosts)
         shell.run_until("node list")
-        shell.wait("logctl node list | grep -v learner | grep -c ' yes ' | grep -x 3")
+        with shell.page_says("in the first seconds these can still be `learner`s"):
+            shell.wait("logctl node list | grep -v learner | grep -c ' yes ' | grep -x 3")
         shell.run_until("promtool query")
-        shell.wait("curl -sf http://monitor:9090/api/v1/query -d 'query=sum(up)==3' | grep value")
+        with shell.page_says("allow ten seconds for the first scrapes"):
+            shell.wait("curl -sf http://monitor:9090/api/v1/query -d 'query=sum(up)==3' | grep value")
         shell.finish()
         yield
     except AssertionError:

@@ -1,11 +1,9 @@
 """What docs/runbooks.md assumes: the cluster of the production guide, four spare hosts, and an application that verifies its records."""
 
 import contextlib
-import dataclasses
 import json
 import threading
 import time
-from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -99,6 +97,18 @@ def check_schema_access(shell: Shell) -> None:
     shell.run("! logctl consume invoices -e $DEPLOY")
 
 
+def check_operator_access(shell: Shell) -> None:
+    """The operator may free disk space with each command of full-disk.md, and move or delete a group as alerts.md advises."""
+    shell.run("""
+        logctl topic create scratch -p 1; seq 6000 | logctl produce scratch; logctl consume scratch -g scratch --from-beginning -n 1
+        logctl group seek scratch --partition scratch/0 --to +1 --execute; logctl group delete scratch
+    """)
+    remedies = [command.text for command in commands_of(shell.page.with_name("full-disk.md")) if command.procedure.heading == "Make room"]
+    assert remedies, "full-disk.md has no section 'Make room'"
+    for remedy in sorted(remedies, key=lambda text: "topic delete" in text):
+        shell.run(remedy, values={"TOPIC": "scratch"})
+
+
 def maintain(shell: Shell, application: Application) -> None:
     shell.run_until("curl")
     check_console(shell)
@@ -109,17 +119,18 @@ def maintain(shell: Shell, application: Application) -> None:
     shell.run("logctl topic list --tls pki/leaver", status=1, shows="is revoked")
 
     shell.run_until("rotate pki switch")
-    application.restart()
-    shell.run(shell.take("rotate pki switch"))
-    shell.run("logctl cluster info --tls pki/admin")  # the super user takes its new directory into use
+    with shell.page_says("Give `pki/ca.crt` to all applications"):
+        application.restart()
     shell.run_until("systemctl stop")
     application.restart()
     wait_scraped(shell, 3)
 
     shell.run(shell.take("systemctl stop"))
-    shell.run("ssh kafka-2 sudo find /var/lib/logd -mindepth 1 -not -name lost+found -delete")
+    with shell.page_says("mount the new, empty disk"):
+        shell.run("ssh kafka-2 sudo find /var/lib/logd -mindepth 1 -not -name lost+found -delete")
     shell.run_until('s/"kafka-1:9644", //')
     wait_scraped(shell, 4)
+    check_operator_access(shell)
 
     nodes = json.loads(shell.run("logctl node list -o json"))
     shell.placeholders["ID"] = str(next(node["node_id"] for node in nodes if node["rpc_address"].startswith("kafka-1")))
@@ -130,8 +141,7 @@ def maintain(shell: Shell, application: Application) -> None:
 
 
 def runbooks(shell: Shell) -> None:
-    page = shell.page.with_name("production.md")
-    guide = dataclasses.replace(shell, page=page, pending=deque(command for command in commands_of(page) if not command.exemption), history=[], taken=[])
+    guide = Shell.of(shell.page.with_name("production.md"), shell.environment, shell.placeholders)
     with production_cluster(guide, HOSTS | SPARE_HOSTS), contextlib.ExitStack() as running:
         shell.environment, began, application = guide.environment, time.time(), Application()
         running.callback(setattr, application, "is_running", False)

@@ -9,6 +9,8 @@ import termios
 import textwrap
 import time
 from collections import deque
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from itertools import groupby, pairwise
 from pathlib import Path
@@ -18,6 +20,7 @@ from harness.report import DEADLINE
 from runner.stages import ALL
 
 from stages.manual_output import missing_line
+from stages.manual_procedures import Command, Progress, procedures_of, with_values
 
 BLOCK = re.compile(r"^(?P<marks>(?: *<!--[^\n]*-->\n)*) *```(?P<language>[^\n]*)\n(?P<text>.*?)^ *```$", re.M | re.S)
 MARK = re.compile(r"<!-- (?P<kind>not run|stage (?P<stage>[\w-]+))(?: `(?P<only>[^`]+)`)?: (?P<reason>.+) -->")
@@ -27,17 +30,9 @@ PASSWORD = "a-password-for-ci"
 ANSWERS = {r"Password of .+: \Z": PASSWORD, r"\[y/N\] \Z": "y"}
 
 
-@dataclass(frozen=True)
-class Command:
-    block: int  # the line on which its block begins
-    text: str
-    exemption: str | None
-    output: str | None  # what the page shows for the whole block
-
-
 def commands_of(page: Path) -> list[Command]:
     text, commands = page.read_text(), []
-    blocks = list(BLOCK.finditer(text))
+    blocks, procedures = list(BLOCK.finditer(text)), procedures_of(text)
     assert text.count("```") == 2 * len(blocks), f"{page}: a code fence is unmatched, or not at the start of its line"
     outputs = {
         block.start(): after
@@ -60,7 +55,8 @@ def commands_of(page: Path) -> list[Command]:
             assert marked, f"{page}:{number}: the mark matches no command"
             exemptions |= dict.fromkeys(marked, f"{mark['kind']}: {mark['reason']}")
         output = outputs[block.start()]["text"] if block.start() in outputs else None
-        commands += [Command(number, line, exemptions.get(line), output) for line in lines]
+        procedure = [procedure for procedure in procedures if procedure.start <= block.start()][-1]
+        commands += [Command(number, line, exemptions.get(line), output, procedure) for line in lines]
     return commands
 
 
@@ -118,12 +114,31 @@ class Shell:
     history: list[tuple[str, str | Path]] = field(default_factory=list)  # each script with its output, or a server's log
     taken: list[tuple[Command, int]] = field(default_factory=list)  # each command with the length of the history when it left `pending`
     timeout: float = 2 * DEADLINE  # of each script
+    progress: Progress | None = None  # refuses the steps that a scenario adds to a procedure
+
+    @classmethod
+    def of(cls, page: Path, environment: dict[str, str], placeholders: dict[str, str]) -> "Shell":
+        commands = [command for command in commands_of(page) if not command.exemption]
+        return cls(page, environment, deque(commands), placeholders, progress=Progress(commands))
 
     def expand(self, line: str) -> str:
-        return re.sub(r"\b[A-Z]+(-[A-Z]+)*\b", lambda word: self.placeholders.get(word[0], word[0]), line)
+        return re.sub(r"\b[A-Z]+(-[A-Z]+)*\b", lambda word: with_values(word[0], {word[0]: self.placeholders.get(word[0], word[0])}), line)
 
-    def run(self, script: str, status: int = 0, shows: str = "", interrupt: bool = False) -> str:
-        script, saved = self.expand(textwrap.dedent(script).strip()), Path("environment").resolve()
+    def admit(self, script: str, values: Mapping[str, str] | None) -> str:
+        """The script as it will run, unless one of its lines is refused."""
+        script = textwrap.dedent(script).strip()
+        if self.progress:
+            for line in script.splitlines():
+                self.progress.admit(line.strip(), (command for command, _ in self.taken))
+        return self.expand(with_values(script, values or {}))
+
+    def page_says(self, words: str) -> AbstractContextManager[None]:
+        """Within a procedure, the scenario may do only what the page asks for or assumes in these words."""
+        assert self.progress, "this shell does not follow the page's procedures"
+        return self.progress.quoting(words)
+
+    def run(self, script: str, status: int = 0, shows: str = "", interrupt: bool = False, values: Mapping[str, str] | None = None) -> str:
+        script, saved = self.admit(script, values), Path("environment").resolve()
         print(f"$ {script}", flush=True)
         code, output = on_terminal(f"trap 'env -0 >\"{saved}\"' EXIT\n{script}", self.environment, shows if interrupt else None, self.timeout)
         print(output, flush=True)
@@ -137,9 +152,9 @@ class Shell:
     def wait(self, condition: str) -> None:
         self.run(f"set +o pipefail; until {condition}; do sleep 0.5; done")
 
-    def serve(self, line: str, **variables: str) -> Server:
+    def serve(self, line: str, values: Mapping[str, str] | None = None, /, **variables: str) -> Server:
         print(f"$ {line} &", flush=True)
-        line, log = self.expand(line), Path(f"server-{len(self.servers) + 1}.log").resolve()
+        line, log = self.admit(line, values), Path(f"server-{len(self.servers) + 1}.log").resolve()
         self.history.append((line, log))
         self.servers.append(Server(line, self.environment | variables, log))
         return self.servers[-1].start()
@@ -179,7 +194,9 @@ class Shell:
         return next((index for index in range(taken_at, len(self.history)) if self.expand(command.text) in self.history[index][0]), taken_at)
 
     def check_outputs(self) -> None:
-        """Compares every `output` block with what its commands printed, and reports all that differ."""
+        """Compares every `output` block with what its commands printed, and reports all that differ. Every command must have run."""
+        if self.progress:
+            self.progress.check_complete()
         problems = []
         in_page_order = sorted(self.taken, key=lambda entry: entry[0].block)
         for (block, expected), entries in groupby(in_page_order, key=lambda entry: (entry[0].block, entry[0].output)):

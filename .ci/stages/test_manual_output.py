@@ -3,13 +3,12 @@
 import os
 import tempfile
 import unittest
-from collections import deque
 from contextlib import chdir, redirect_stdout
 from io import StringIO
 from pathlib import Path
 
 from stages.manual_output import missing_line
-from stages.manual_shell import Shell, commands_of
+from stages.manual_shell import Shell
 
 TABLE = "PARTITION  LEADER  END\n0          2       10\n1          3       0\n"
 
@@ -38,7 +37,7 @@ def run_page(text, scenario=lambda shell: None):
     with tempfile.TemporaryDirectory() as directory, chdir(directory), redirect_stdout(StringIO()):
         page = Path("page.md")
         page.write_text(text)
-        shell = Shell(page, {"PATH": os.environ["PATH"], "PWD": directory}, deque(commands_of(page)))
+        shell = Shell.of(page, {"PATH": os.environ["PATH"], "PWD": directory}, {})
         scenario(shell)
         shell.finish()
         shell.check_outputs()
