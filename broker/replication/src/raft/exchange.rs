@@ -12,7 +12,9 @@
 use super::candidacy::{Candidacy, FENCED, Vetted};
 use super::catch_up::{CatchUpReceiver, CreditUse, ReceiverLimits};
 use super::files::{Inbox, Travelling};
-use super::flow_control::{Admission, DiskSpace, DiskState, FullDisks, SpaceProbe, needs_space};
+use super::flow_control::{
+    Admission, DiskSpace, DiskState, FullDisks, RetryPacer, SpaceProbe, needs_space,
+};
 use super::handle::RaftHandle;
 use super::parcels::Parcels;
 use super::progress::ReplicationProgress;
@@ -34,6 +36,9 @@ use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// The refusal of a message for a replica that this broker has not opened. Senders recognize the text.
+pub(super) const NOT_OPEN: &str = "the group is not open here";
 
 /// Whether a disk's broker has been heard a moment ago.
 pub type Hears = Arc<dyn Fn(DiskId) -> bool + Send + Sync>;
@@ -62,6 +67,7 @@ pub struct Exchange {
     yields_space: bool,
     catch_up: Arc<CatchUpReceiver>,
     pub(super) full: FullDisks,
+    pub(super) retries: RetryPacer,
     pub(super) scheduler: Arc<Scheduler>,
 }
 
@@ -83,6 +89,7 @@ impl Exchange {
             yields_space: false,
             catch_up: CatchUpReceiver::new(ReceiverLimits::default()),
             full: FullDisks::default(),
+            retries: RetryPacer::default(),
             scheduler: Arc::default(),
         }
     }
@@ -209,7 +216,7 @@ impl Exchange {
             return Err("this broker was paused, and waits for the leader's next heartbeat".into());
         }
         let member = self.groups.read().get(&key).cloned();
-        let member = member.ok_or("the group is not open here")?;
+        let member = member.ok_or(NOT_OPEN)?;
         if member.replica != message.to {
             let (meant, here) = (message.to, member.replica);
             return Err(format!("it is for disk {meant}, this is disk {here}"));

@@ -130,6 +130,9 @@ impl<A: Apply> Group<A> {
             replica: spec.replica,
             progress: progress.clone(),
             uses_credit: spec.timers == Timers::None,
+            retries: spec
+                .client_data
+                .then(|| spec.links.exchange.retries.clone()),
             delays_commits: delays_commits.clone(),
             key,
             generation: spec.generation,

@@ -76,6 +76,18 @@ fn simulated_log() -> Log {
 impl TestCluster {
     /// Voters 1 to `N`, led by the first.
     async fn start<const N: usize>(timers: Timers) -> (Arc<Self>, [Group<Deaf>; N]) {
+        let cluster = Self::new(N as u64, timers);
+        let mut groups = Vec::new();
+        for id in cluster.replicas.keys().rev() {
+            groups.insert(0, cluster.open(*id).await);
+        }
+        groups[0].serving(SECOND).await.unwrap();
+        sleep(SECOND).await;
+        (cluster, groups.try_into().unwrap())
+    }
+
+    /// No replica is open yet.
+    fn new(voters: u64, timers: Timers) -> Arc<Self> {
         super::seed_randomness(1);
         let has_heartbeats = Arc::new(AtomicBool::new(false));
         let exchange = || {
@@ -86,20 +98,13 @@ impl TestCluster {
                 Arc::new(Default::default),
             )
         };
-        let replicas = (1..=N as u64).map(|id| (id, (exchange(), simulated_log())));
-        let cluster = Arc::new(Self {
+        let replicas = (1..=voters).map(|id| (id, (exchange(), simulated_log())));
+        Arc::new(Self {
             timers,
             replicas: replicas.collect(),
             drops_messages: false.into(),
             has_heartbeats,
-        });
-        let mut groups = Vec::new();
-        for id in cluster.replicas.keys().rev() {
-            groups.insert(0, cluster.open(*id).await);
-        }
-        groups[0].serving(SECOND).await.unwrap();
-        sleep(SECOND).await;
-        (cluster, groups.try_into().unwrap())
+        })
     }
 
     async fn open(self: &Arc<Self>, id: DiskId) -> Group<Deaf> {
@@ -111,6 +116,15 @@ impl TestCluster {
         spec.links.transport = self.clone();
         Group::open(spec, log.clone(), Deaf).await.unwrap()
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_group_wins_its_first_election_although_its_followers_open_later() {
+    let cluster = TestCluster::new(3, Timers::None);
+    let first = cluster.open(1).await;
+    sleep(SECOND / 10).await;
+    let _second = cluster.open(2).await;
+    assert_eq!(first.serving(SECOND).await.unwrap().term, 1);
 }
 
 #[tokio::test(start_paused = true)]

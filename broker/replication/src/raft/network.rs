@@ -13,6 +13,7 @@ mod stream;
 use super::candidacy::Candidacy;
 use super::catch_up::ReplicaLink;
 use super::commit_delay::CommitDelay;
+use super::flow_control::RetryPacer;
 use super::lane::LaneSelector;
 use super::pipeline::pipeline;
 use super::progress::ReplicationProgress;
@@ -40,9 +41,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use stream::AppendStream;
+use tokio::time::Instant;
 
-/// An unreachable peer is tried again this often; connecting again is the transport's business, so
-/// a try costs next to nothing.
+/// An unreachable peer is tried again this often, unless the [`RetryPacer`] delays it. The transport reconnects by itself.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
 /// Each try reads the log, so a peer that lacks disk space is tried less often.
@@ -58,6 +59,8 @@ pub(super) struct Network {
     pub log: Log,
     pub progress: Arc<ReplicationProgress>,
     pub uses_credit: bool,
+    /// `None` for the metadata and the internal topics, which must not wait behind other groups.
+    pub retries: Option<RetryPacer>,
     pub delays_commits: Arc<AtomicBool>,
 }
 
@@ -85,6 +88,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
                 ended_for_snapshot: AtomicU64::new(0),
             },
             from: self.replica,
+            retries: self.retries.clone(),
             candidacy: self.candidacy.clone(),
             delays_commits: self.delays_commits.clone(),
             is_late: AtomicBool::new(false),
@@ -197,9 +201,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 
     fn backoff(&self) -> Option<Backoff> {
         let (progress, to) = (self.link.progress.clone(), self.link.to);
-        let pause = move || match progress.lacks_space(to) {
-            true => TRY_FULL_AGAIN,
-            false => TRY_AGAIN,
+        let retries = self.retries.clone();
+        let pause = move || match &retries {
+            _ if progress.lacks_space(to) => TRY_FULL_AGAIN,
+            Some(retries) => retries.backoff(to, TRY_AGAIN, Instant::now()),
+            None => TRY_AGAIN,
         };
         Some(Backoff::new(std::iter::repeat_with(pause)))
     }

@@ -8,9 +8,11 @@ mod follower_flow;
 mod follower_state;
 mod full_disks;
 mod reject_reason;
+mod retry_pacer;
 
 pub(super) use admission::{Admission, DiskState, accepted_prefix, needs_space};
 pub use admission::{DiskSpace, SpaceProbe};
 pub(super) use follower_flow::{FollowerFlow, FollowerPacing};
 pub(super) use full_disks::FullDisks;
 pub(super) use reject_reason::RejectReason;
+pub(super) use retry_pacer::RetryPacer;

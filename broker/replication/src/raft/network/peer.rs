@@ -2,8 +2,9 @@
 
 use crate::raft::candidacy::Candidacy;
 use crate::raft::catch_up::{CatchUpSender, PacingError, ReplicaLink};
+use crate::raft::exchange::NOT_OPEN;
 use crate::raft::files::{self, SendError, Travelling};
-use crate::raft::flow_control::RejectReason;
+use crate::raft::flow_control::{RejectReason, RetryPacer};
 use crate::raft::lane::{LanePermit, LaneSelector};
 use crate::raft::parcels;
 use crate::raft::pipeline::InFlightAppend;
@@ -36,9 +37,13 @@ const LATE_APPEND_DEADLINE: Duration = Duration::from_secs(30);
 /// How long a snapshot's state, or a piece of its files, may take: it is small, but its disk may be slow.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
 
+/// The pauses between a new group's first vote requests to a replica that is not open yet.
+const FIRST_VOTE_BACKOFFS_MS: [u64; 6] = [2, 4, 8, 16, 50, 150];
+
 pub(in crate::raft) struct Peer {
     pub(super) link: ReplicaLink,
     pub(super) from: DiskId,
+    pub(super) retries: Option<RetryPacer>,
     pub(super) candidacy: Candidacy,
     pub(super) delays_commits: Arc<AtomicBool>,
     /// The last append took more than half of its deadline.
@@ -328,6 +333,25 @@ impl Peer {
         }
     }
 
+    /// All brokers open a new partition at about the same time, and its first candidate may be the quickest. A lost election
+    /// would leave the partition without a leader until the next scan for such partitions, seconds later.
+    async fn call_once_open(
+        &self,
+        kind: Kind,
+        timeout: Duration,
+    ) -> Result<Kind, RPCError<TypeConfig>> {
+        for backoff_ms in FIRST_VOTE_BACKOFFS_MS {
+            let message = self.message(kind.clone(), false);
+            match self.link.transport.call(message, timeout).await {
+                Err(CallError::Refused { why, .. }) if why.contains(NOT_OPEN) => {
+                    tokio::time::sleep(Duration::from_millis(backoff_ms)).await;
+                }
+                response => return response.map_err(|error| self.failed(error)),
+            }
+        }
+        self.call(kind, timeout).await
+    }
+
     pub(super) async fn ask_vote(
         &self,
         request: VoteRequest<TypeConfig>,
@@ -339,7 +363,12 @@ impl Peer {
             return Err(RPCError::Network(NetworkError::new(&why)));
         }
         let kind = Kind::Vote(wire::ask_vote_out(&request, pre_vote));
-        let mut response = match self.call(kind, option.soft_ttl()).await? {
+        let is_first = request.vote.leader_id.term == 1 && !pre_vote;
+        let response = match is_first {
+            true => self.call_once_open(kind, option.soft_ttl()).await,
+            false => self.call(kind, option.soft_ttl()).await,
+        };
+        let mut response = match response? {
             Kind::Voted(response) => wire::voted_in(response).map_err(not_understood)?,
             other => return Err(self.unexpected(&other)),
         };
