@@ -8,6 +8,7 @@ pub(super) mod add_partitions;
 mod adoption;
 mod apply;
 pub(super) mod certificates;
+pub(super) mod changes;
 pub(super) mod command;
 mod command_level;
 pub(super) mod configs;

@@ -90,7 +90,7 @@ pub struct ClusterState {
     pub resources_applied: bool,
     /// The feature level that every broker understands. It never falls.
     pub features: FeatureLevel,
-    pub(super) names: HashMap<String, Uuid>,
+    pub(super) names: HashMap<Arc<str>, Uuid>,
     /// Deleted topics, with the brokers on whose disks replicas may still lie.
     pub tombstones: BTreeMap<Uuid, BTreeSet<i32>>,
     pub(crate) next_producer_id: i64,
@@ -267,7 +267,7 @@ impl ClusterState {
         if self.topics.contains_key(&record.id.0) {
             return Answer::Done;
         }
-        if self.names.contains_key(&record.name) {
+        if self.names.contains_key(record.name.as_str()) {
             return Answer::Refused(Refusal::TopicExists);
         }
         // A broker may have become a witness since the replicas were placed.
@@ -280,7 +280,7 @@ impl ClusterState {
             ..record
         }) {
             Ok(topic) => {
-                self.names.insert(topic.name.clone(), topic.id);
+                self.names.insert(topic.name.as_str().into(), topic.id);
                 self.topics.insert(topic.id, Arc::new(topic));
                 Answer::Done
             }
@@ -314,7 +314,7 @@ impl ClusterState {
             return Answer::Refused(Refusal::UnknownTopic);
         };
         self.epochs_used = self.epochs_used.max(epoch);
-        self.names.remove(&topic.name);
+        self.names.remove(topic.name.as_str());
         self.raise_topic_floor(&topic.name);
         Arc::make_mut(&mut self.failovers).remove_topic(TopicId(id));
         if !self.remote.is_unused() {
@@ -411,7 +411,7 @@ impl ClusterState {
         };
         for record in saved.topics {
             let topic = to_topic(record)?;
-            state.names.insert(topic.name.clone(), topic.id);
+            state.names.insert(topic.name.as_str().into(), topic.id);
             state.topics.insert(topic.id, Arc::new(topic));
         }
         Ok(state)

@@ -16,6 +16,7 @@ use crate::failover::host::TwoReplicaFailover;
 use crate::leaders::claims::ClaimQueue;
 use crate::leaders::manager::LeadershipManager;
 use crate::leaders::policy::transfer::{TransferReason, drain_candidates};
+use crate::metadata::changes::TopicScope;
 use crate::metadata::command::{Command, Duty, Move, TopicId};
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
@@ -26,6 +27,7 @@ use logd_replication::raft::{DiskId, LearnerPurpose, Members, ProposeError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 use tracing::{debug, info};
 
@@ -61,6 +63,20 @@ pub struct ReassignmentTask {
 fn wanted_disks(state: &ClusterState, target: &[i32]) -> Option<Vec<DiskId>> {
     let disk = |node: &i32| state.brokers.get(node).map(|b| b.replica);
     target.iter().map(disk).collect()
+}
+
+/// Whether a change of the metadata may ask for other members or another leader in some group. A new topic does not: its
+/// groups begin with the assigned replicas.
+fn needs_round(before: &ClusterState, after: &ClusterState) -> bool {
+    let scope = TopicScope::changed(before, after);
+    scope == TopicScope::All
+        || scope
+            .topics(after)
+            .into_iter()
+            .any(|topic| match before.topics.get(&topic.id) {
+                Some(old) => old.partitions != topic.partitions || old.moves != topic.moves,
+                None => !topic.moves.is_empty(),
+            })
 }
 
 fn is_there(now: &Members, wanted: &[DiskId]) -> bool {
@@ -101,7 +117,13 @@ impl ReassignmentTask {
             } else {
                 self.registry.pause(CHECK_INTERVAL)
             };
-            if let Ok(Err(_)) = tokio::time::timeout(pause, view.changed()).await {
+            let changed = async {
+                while !needs_round(&state, &view.borrow_and_update().clone()) {
+                    view.changed().await.ok()?;
+                }
+                Some(())
+            };
+            if let Ok(None) = tokio::time::timeout(pause, changed).await {
                 return;
             }
         }
@@ -117,6 +139,7 @@ impl ReassignmentTask {
         let mut has_learners = false;
         let mut totals = self.copies.is_due(Instant::now()).then(BTreeMap::new);
         for partition in self.registry.all() {
+            consume_budget().await;
             let leadership = partition.leadership();
             let key = (partition.topic_id(), partition.index());
             let topic = state.topics.get(&key.0).filter(|_| leadership.serving);

@@ -8,6 +8,9 @@
 //! A log that belongs to no known topic stays, as this broker's metadata may be out of date. A
 //! replica that is no longer a target is opened all the same, because its group may still need its
 //! vote.
+//!
+//! A change of the metadata starts a round over the topics that it concerns. Damage, a stopped group and a forced recovery
+//! that only a leader knows of are found by the periodic round over all replicas.
 
 use super::configure::Configurer;
 use super::generations::{self, Led, Ready};
@@ -18,6 +21,7 @@ use crate::leaders::election::disclaim_leadership;
 use crate::leaders::manager::LeadershipManager;
 use crate::leaders::policy::transfer::TransferReason;
 use crate::leaders::table::{Claim, LeaderTable};
+use crate::metadata::changes::TopicScope;
 use crate::metadata::command::{Command, TopicId};
 use crate::metadata::failovers::Failover;
 use crate::metadata::mirror_state::MirrorState;
@@ -37,6 +41,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio::task::coop::consume_budget;
+use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 /// Groups opened at once: each costs a few tasks and an election, which share syncs.
@@ -90,10 +96,22 @@ pub fn diff(
     released: &BTreeSet<(Uuid, i32)>,
     on_disk: &[LogKey],
 ) -> Vec<Action> {
+    diff_within(&TopicScope::All, state, node, held, released, on_disk)
+}
+
+/// As [`diff`], for the topics of `scope`. The other arguments need to cover only those.
+fn diff_within(
+    scope: &TopicScope,
+    state: &ClusterState,
+    node: i32,
+    held: &BTreeSet<(Uuid, i32)>,
+    released: &BTreeSet<(Uuid, i32)>,
+    on_disk: &[LogKey],
+) -> Vec<Action> {
     let key = |k: &LogKey| (Uuid::from_bytes(k.topic), k.partition as i32);
     let lying: BTreeSet<(Uuid, i32)> = on_disk.iter().map(key).collect_btree();
     let mut actions = Vec::new();
-    for topic in state.topics.values() {
+    for topic in scope.topics(state) {
         for (index, replicas) in topic.partitions.iter().enumerate() {
             let key = (topic.id, index as i32);
             let (topic, index) = (topic.clone(), key.1);
@@ -151,16 +169,30 @@ impl ReplicaReconciler {
     /// failed.
     pub async fn run(self: Arc<Self>) {
         let (mut view, mut settings) = (self.metadata.watch(), self.settings.watch());
+        let (mut previous, mut unfinished) = (None, BTreeSet::new());
+        let mut check_all_at = Instant::now();
         loop {
             let state = view.borrow_and_update().clone();
-            settings.mark_unchanged();
-            self.round(&state).await;
+            let defaults = settings.borrow_and_update().topics.clone();
+            let mut scope = match previous.replace((state.clone(), defaults.clone())) {
+                Some((before, old)) if old == defaults && Instant::now() < check_all_at => {
+                    TopicScope::changed(&before, &state)
+                }
+                _ => TopicScope::All,
+            };
+            scope.extend(unfinished);
+            scope.extend(tombstones_of(&state, self.metadata.node_id()));
+            unfinished = self.reconcile(&state, &scope).await;
             self.done.send_modify(|n| *n += 1);
+            let now = Instant::now();
+            if scope == TopicScope::All {
+                check_all_at = now + self.registry.pause(LOOK_AGAIN);
+            }
             let gone = tokio::select! {
                 biased;
                 changed = view.changed() => changed.is_err(),
                 Ok(()) = settings.changed() => false,
-                () = tokio::time::sleep(self.registry.pause(LOOK_AGAIN)) => false,
+                () = tokio::time::sleep_until(check_all_at.min(now + LOOK_AGAIN)) => false,
             };
             if gone {
                 return;
@@ -168,9 +200,34 @@ impl ReplicaReconciler {
         }
     }
 
+    fn replicas(&self, scope: &TopicScope) -> Vec<Arc<Partition>> {
+        match scope {
+            TopicScope::All => self.registry.all(),
+            TopicScope::Only(topics) => self.registry.all_of(topics),
+        }
+    }
+
+    /// The logs on the disk that belong to the topics of `scope`, and perhaps others.
+    fn logs(&self, state: &ClusterState, scope: &TopicScope) -> Vec<LogKey> {
+        // The metadata does not say how many partitions a deleted topic had.
+        let mut deleted = tombstones_of(state, self.metadata.node_id());
+        if *scope == TopicScope::All || deleted.next().is_some() {
+            return self.storage.logs();
+        }
+        let keys = scope.topics(state).into_iter().flat_map(|topic| {
+            (0..topic.partitions.len() as u32).map(|partition| LogKey {
+                topic: topic.id.to_bytes(),
+                partition,
+            })
+        });
+        keys.filter(|key| self.storage.log(*key).is_some())
+            .collect()
+    }
+
     /// Closes groups whose core has ended; the difference then opens them again.
-    async fn drop_failed(&self) {
-        for partition in self.registry.all() {
+    async fn drop_failed(&self, scope: &TopicScope) {
+        for partition in self.replicas(scope) {
+            consume_budget().await;
             if let Some(why) = partition.raft().failure() {
                 error!(
                     topic = partition.topic(),
@@ -186,13 +243,14 @@ impl ReplicaReconciler {
     }
 
     /// Closes replicas whose partitions were recovered by force since they were opened.
-    async fn close_outdated(&self, state: &ClusterState) {
-        for partition in self.registry.all() {
+    async fn close_outdated(&self, state: &ClusterState, scope: &TopicScope) {
+        for partition in self.replicas(scope) {
+            consume_budget().await;
             let (id, index) = (partition.topic_id(), partition.index());
             let known = state.topics.get(&id).map(|t| t.generation(index));
             // Metadata that was recovered may not know of a partition's forced recovery, but the
             // partition's leader does.
-            let led = self.leaders.get(&id, index);
+            let led = self.leaders.get_shared(&id, index);
             let latest = known.max(led.map(|claim| claim.generation));
             if latest.is_some_and(|latest| latest > partition.generation()) {
                 let (topic, generation) = (partition.topic(), partition.generation());
@@ -228,8 +286,9 @@ impl ReplicaReconciler {
 
     /// Damaged replicas are handed over if they lead, and then closed to be written again by whoever leads.
     /// One whose leader is gone stays: it may be the last that has what was acknowledged.
-    async fn heal(&self) {
-        for partition in self.registry.all() {
+    async fn heal(&self, scope: &TopicScope) {
+        for partition in self.replicas(scope) {
+            consume_budget().await;
             if partition.is_rebuilt() {
                 heal::end(&self.data_dir, partition.key());
             }
@@ -296,20 +355,43 @@ impl ReplicaReconciler {
         }
     }
 
-    /// Compares once, and acts on the difference; false if something is left to try again.
+    /// Compares all replicas once, and acts on the difference; false if something is left to try again.
     pub fn round<'a>(&'a self, state: &'a ClusterState) -> BoxFuture<'a, bool> {
+        Box::pin(async move { self.reconcile(state, &TopicScope::All).await.is_empty() })
+    }
+
+    /// Returns the topics that need another round although their metadata stays the same. `scope` must include the topics
+    /// whose tombstones name this broker.
+    fn reconcile<'a>(
+        &'a self,
+        state: &'a ClusterState,
+        scope: &'a TopicScope,
+    ) -> BoxFuture<'a, BTreeSet<Uuid>> {
         Box::pin(async move {
-            self.drop_failed().await;
-            self.close_outdated(state).await;
-            self.heal().await;
-            let all = self.registry.all();
+            self.drop_failed(scope).await;
+            self.close_outdated(state, scope).await;
+            self.heal(scope).await;
+            let all = self.replicas(scope);
             let settings = self.settings.snapshot();
             let mut configurer = Configurer::new(state, &settings.topics);
-            all.iter().for_each(|partition| configurer.apply(partition));
-            let held = all.iter().map(|p| (p.topic_id(), p.index())).collect();
-            let (node, released) = (self.metadata.node_id(), self.released(state, &all));
-            let actions = diff(state, node, &held, &released, &self.storage.logs());
-            let mut clean = true;
+            let node = self.metadata.node_id();
+            let (mut held, mut released) = (BTreeSet::new(), BTreeSet::new());
+            let (mut unfinished, mut wanted) = (BTreeSet::new(), Vec::new());
+            for partition in all {
+                consume_budget().await;
+                configurer.apply(&partition);
+                let key = (partition.topic_id(), partition.index());
+                held.insert(key);
+                let target = state.topics.get(&key.0).and_then(|t| t.target(key.1));
+                let is_leaving = target.is_some_and(|target| !target.contains(&node));
+                if is_leaving && self.is_released(&partition) {
+                    released.insert(key);
+                } else if is_leaving || partition.is_damaged() {
+                    unfinished.insert(key.0);
+                }
+            }
+            let on_disk = self.logs(state, scope);
+            let actions = diff_within(scope, state, node, &held, &released, &on_disk);
             let mut deleted: BTreeMap<Uuid, usize> = BTreeMap::new();
             let mut opening = JoinSet::new();
             for action in actions {
@@ -317,19 +399,20 @@ impl ReplicaReconciler {
                     Action::Delete { topic, index } => {
                         let done = self.delete(topic, index, Why::TopicDeleted).await;
                         *deleted.entry(topic).or_default() += usize::from(done);
-                        clean &= done;
+                        unfinished.extend((!done).then_some(topic));
                     }
                     Action::Release { topic, index } => {
                         let done = self.delete(topic, index, Why::Elsewhere).await;
                         if done {
                             info!(topic_id = %TopicId(topic), partition = index, "a reassigned replica moved to the trash");
                         }
-                        clean &= done;
+                        unfinished.extend((!done).then_some(topic));
                     }
                     Action::Open { topic, index } => {
                         if opening.len() >= OPENING_AT_ONCE {
-                            clean &= self.opened(opening.join_next().await, &mut configurer);
+                            self.opened(opening.join_next().await, &mut configurer);
                         }
+                        wanted.push((topic.id, index));
                         let replica = self.replica(state, &topic, index);
                         let (spec, disk) = ((self.spec)(&topic, index), self.storage.clone());
                         let failover = state.failovers.get(&topic.id, index);
@@ -349,51 +432,43 @@ impl ReplicaReconciler {
                 }
             }
             while let Some(result) = opening.join_next().await {
-                clean &= self.opened(Some(result), &mut configurer);
+                self.opened(Some(result), &mut configurer);
             }
+            wanted.retain(|(topic, index)| self.registry.get(topic, *index).is_none());
+            unfinished.extend(wanted.into_iter().map(|(topic, _)| topic));
             self.give_up_unopened().await;
             for (topic, replicas) in deleted {
                 info!(topic_id = %TopicId(topic), replicas, "a deleted topic's replicas moved to the trash");
             }
             self.reap(state).await;
-            clean
+            unfinished
         })
     }
 
-    /// Replicas that are no targets and whose leaders have let them go.
-    fn released(&self, state: &ClusterState, all: &[Arc<Partition>]) -> BTreeSet<(Uuid, i32)> {
-        let node = self.metadata.node_id();
-        let leaving = all.iter().filter(|p| {
-            let topic = state.topics.get(&p.topic_id());
-            let target = topic.and_then(|t| t.target(p.index()));
-            target.is_some_and(|t| !t.contains(&node))
-        });
-        let gone = leaving.filter(|p| {
-            let own = Own {
-                disk: self.metadata.disk(),
-                generation: p.generation(),
-                term: p.leadership().term,
-                named_at: p.raft().members().named_at,
-            };
-            let claim = self.leaders.get(&p.topic_id(), p.index());
-            let_go(own, claim.as_ref())
-        });
-        gone.map(|p| (p.topic_id(), p.index())).collect_btree()
+    /// Whether the leader has removed a replica from its group.
+    fn is_released(&self, partition: &Partition) -> bool {
+        let own = Own {
+            disk: self.metadata.disk(),
+            generation: partition.generation(),
+            term: partition.leadership().term,
+            named_at: partition.raft().members().named_at,
+        };
+        let claim = self.leaders.get(&partition.topic_id(), partition.index());
+        let_go(own, claim.as_ref())
     }
 
     fn opened(
         &self,
         result: Option<Result<Opened, tokio::task::JoinError>>,
         configurer: &mut Configurer<'_>,
-    ) -> bool {
+    ) {
         match result {
-            Some(Ok(Ok(None))) => true,
+            Some(Ok(Ok(None))) | None => {}
             Some(Ok(Ok(Some(partition)))) => {
                 let (topic, index) = (partition.topic_id(), partition.index());
                 configurer.apply(&partition);
                 self.registry.insert(partition);
                 self.claims.push(topic, index);
-                true
             }
             Some(Ok(Err(Unopened { topic, index, why }))) => {
                 // Said once: it is tried again every few seconds.
@@ -407,13 +482,8 @@ impl ReplicaReconciler {
                 }
                 self.registry.fail(topic.1, index, why);
                 self.heal_unopened(&topic.1, index);
-                false
             }
-            Some(Err(error)) => {
-                error!(%error, "opening a partition panicked");
-                false
-            }
-            None => true,
+            Some(Err(error)) => error!(%error, "opening a partition panicked"),
         }
     }
 
@@ -452,15 +522,16 @@ impl ReplicaReconciler {
     /// Tells the cluster that nothing of a deleted topic is left here.
     async fn reap(&self, state: &ClusterState) {
         let node = self.metadata.node_id();
+        if tombstones_of(state, node).next().is_none() {
+            return;
+        }
         let mut on_disk = self.storage.logs();
         // A restart would bring these back, and nobody would know any more that they are deleted.
         on_disk.extend(self.storage.leaving());
         let on_disk: BTreeSet<[u8; 16]> = on_disk.iter().map(|k| k.topic).collect();
-        let ids: Vec<TopicId> = state
-            .tombstones
-            .iter()
-            .filter(|(t, left)| left.contains(&node) && !on_disk.contains(t.as_bytes()))
-            .map(|(t, _)| TopicId(*t))
+        let ids: Vec<TopicId> = tombstones_of(state, node)
+            .filter(|topic| !on_disk.contains(topic.as_bytes()))
+            .map(TopicId)
             .collect();
         if ids.is_empty() {
             return;
@@ -482,6 +553,12 @@ impl ReplicaReconciler {
             warn!(%error, "tombstones kept for another round");
         }
     }
+}
+
+/// The deleted topics of which this broker may still have something.
+fn tombstones_of(state: &ClusterState, node: i32) -> impl Iterator<Item = Uuid> {
+    let tombstones = state.tombstones.iter();
+    tombstones.filter_map(move |(topic, left)| left.contains(&node).then_some(*topic))
 }
 
 /// Whether another replica leads and is there: it can write this one again.

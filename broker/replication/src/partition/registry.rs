@@ -10,6 +10,7 @@ use logd_proto::Uuid;
 use logd_proto::record_batch::BatchHeader;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -66,6 +67,7 @@ pub struct Registry {
     changed: watch::Sender<()>,
     active: Arc<ActivePartitions>,
     remote: OnceLock<Arc<dyn RemoteStorage>>,
+    scanned: AtomicU64,
 }
 
 impl Registry {
@@ -90,7 +92,24 @@ impl Registry {
         for topic in replicas.by_topic.values() {
             all.extend(topic.0.iter().flatten().cloned());
         }
+        self.scanned.fetch_add(all.len() as u64, Ordering::Relaxed);
         all
+    }
+
+    /// As [`Self::all`], for some topics.
+    pub fn all_of(&self, topics: &BTreeSet<Uuid>) -> Vec<Arc<Partition>> {
+        let replicas = self.replicas.read();
+        let topics = topics.iter().filter_map(|id| replicas.by_topic.get(id));
+        let all: Vec<_> = topics
+            .flat_map(|topic| topic.0.iter().flatten().cloned())
+            .collect();
+        self.scanned.fetch_add(all.len() as u64, Ordering::Relaxed);
+        all
+    }
+
+    /// How many replicas [`Self::all`] and [`Self::all_of`] have returned so far.
+    pub fn scanned(&self) -> u64 {
+        self.scanned.load(Ordering::Relaxed)
     }
 
     pub fn len(&self) -> usize {

@@ -3,7 +3,8 @@
 use crate::harness::faults::Fault;
 use crate::harness::topics::standard_topic;
 use crate::harness::world::World;
-use logd::cluster::{Command, Duty, Move};
+use logd::cluster::{Command, Duty, Move, TopicRecord};
+use logd_proto::Uuid;
 
 /// Three brokers without topics.
 fn empty_cluster() -> Result<World, String> {
@@ -86,5 +87,37 @@ fn a_power_cut_brings_back_no_marker_file_of_a_deleted_topic() -> Result<(), Str
         world.inject(Fault::PowerCutEverywhere);
         world.settle()?;
     }
+    Ok(())
+}
+
+#[test]
+fn creating_and_deleting_a_topic_scans_no_replicas_of_other_topics() -> Result<(), String> {
+    const REPLICAS: u64 = 60;
+    const TOPICS: u8 = 20;
+    let mut world = empty_cluster()?;
+    let node = world.node_id(0);
+    let topic = |n: u8, partitions| {
+        let id = Uuid::from_bytes([n + 100; 16]);
+        TopicRecord::new(id, format!("t{n}"), vec![vec![node]; partitions])
+    };
+    let registry = world.brokers[0].member().expect("it runs").registry.clone();
+    world.propose(0, Command::CreateTopic(topic(0, REPLICAS as usize)))?;
+    world.advance(5_000)?;
+    let (began, before) = (world.now, registry.scanned());
+    for record in (1..=TOPICS).map(|n| topic(n, 1)) {
+        let id = record.id;
+        world.propose(0, Command::CreateTopic(record))?;
+        world.step_until("the new replica", |_| registry.get(&id.0, 0).is_some())?;
+        world.propose(0, Command::DeleteTopic { id, epoch: 0 })?;
+        world.step_until("its deletion", |_| registry.get(&id.0, 0).is_none())?;
+    }
+    let (elapsed, between) = (world.now - began, registry.scanned());
+    world.advance(elapsed)?;
+    let (busy, idle) = (between - before, registry.scanned() - between);
+    // One scan for each change would add twice as much.
+    assert!(
+        busy < idle + u64::from(TOPICS) * REPLICAS,
+        "{busy} replicas were scanned, and {idle} in as long a time without changes"
+    );
     Ok(())
 }

@@ -100,10 +100,15 @@ fn for_each_role(replicas: &[i32], mut visit: impl FnMut(Role, i32)) {
 }
 
 fn count_roles<'a>(lists: impl Iterator<Item = &'a Vec<i32>>) -> RoleCounts {
-    let mut counts = RoleCounts::new();
+    // Most partitions have the same list as many others.
+    let mut distinct: BTreeMap<&[i32], i64> = BTreeMap::new();
     for replicas in lists {
+        *distinct.entry(replicas).or_default() += 1;
+    }
+    let mut counts = RoleCounts::new();
+    for (replicas, partitions) in distinct {
         for_each_role(replicas, |role, node| {
-            *counts.entry((role, node)).or_default() += 1;
+            *counts.entry((role, node)).or_default() += partitions;
         });
     }
     counts
