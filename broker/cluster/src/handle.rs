@@ -358,8 +358,9 @@ impl Cluster {
         tasks.spawn("preferred-leaders", self, |c| {
             c.leadership.clone().restore_preferred_leaders()
         });
-        tasks.spawn("stalled-writes", self, |c| {
-            monitor_stalled_writes(c.leadership.clone(), c.registry.clone())
+        let queue = claims.clone();
+        tasks.spawn("stalled-writes", self, move |c| {
+            monitor_stalled_writes(c.leadership.clone(), c.registry.clone(), queue.clone())
         });
         let failover = TwoReplicaFailoverTask::new(self.failover.clone(), self.registry.clone());
         tasks.spawn_critical("two-replica-failover", failover.run());

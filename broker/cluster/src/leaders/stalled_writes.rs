@@ -1,7 +1,9 @@
 //! Watches the partitions that have writes waiting: a leader that commits none gives way, whatever the cause.
 //!
-//! Only partitions with recent writes are visited, so idle ones cost nothing.
+//! Only partitions with recent writes are visited, so idle ones cost nothing. The same partitions are passed on to the
+//! periodic check of the ISR.
 
+use super::claims::ClaimQueue;
 use super::election::ElectionHost;
 use super::policy::stall::{STALL_CHECK_INTERVAL, WriteStallDetector};
 use super::policy::transfer::TransferReason;
@@ -11,7 +13,11 @@ use tokio::time::Instant;
 use tracing::warn;
 
 /// Runs until it is dropped.
-pub async fn monitor_stalled_writes(host: Arc<dyn ElectionHost>, registry: Arc<Registry>) {
+pub async fn monitor_stalled_writes(
+    host: Arc<dyn ElectionHost>,
+    registry: Arc<Registry>,
+    claims: Arc<ClaimQueue>,
+) {
     let (me, detector) = (host.disk(), host.detector());
     let mut stalls = WriteStallDetector::default();
     loop {
@@ -22,6 +28,7 @@ pub async fn monitor_stalled_writes(host: Arc<dyn ElectionHost>, registry: Arc<R
         let now = Instant::now();
         stalls.expire_resignations(now);
         let mut keys = registry.take_active();
+        claims.note_writes(keys.iter().copied());
         keys.extend(stalls.waiting());
         for key in keys {
             let Some(partition) = registry.get(&key.0, key.1) else {
