@@ -22,8 +22,14 @@ impl LeadershipManager {
         let delay = self.metadata.leader_return_delay();
         // The connection to each live peer, and when it was first seen.
         let mut connections: BTreeMap<DiskId, (u64, Instant)> = BTreeMap::new();
+        let mut has_transferred = false;
         loop {
-            tokio::time::sleep(self.registry.pause(CHECK_INTERVAL)).await;
+            // Only the search for work gets rarer with the number of replicas. Otherwise the return would take quadratic time.
+            let pause = match std::mem::take(&mut has_transferred) {
+                true => CHECK_INTERVAL,
+                false => self.registry.pause(CHECK_INTERVAL),
+            };
+            tokio::time::sleep(pause).await;
             if self.metadata.watch().has_changed().is_err() {
                 return;
             }
@@ -75,7 +81,10 @@ impl LeadershipManager {
                     .transfer_partition(&replica, TransferReason::PreferredLeader, is_preferred)
                     .await
                 {
-                    Ok(()) => info!(topic, partition, "led by its preferred leader again"),
+                    Ok(()) => {
+                        info!(topic, partition, "led by its preferred leader again");
+                        has_transferred = true;
+                    }
                     Err(error) => debug!(topic, partition, %error, "leadership transfer failed"),
                 }
             }

@@ -22,6 +22,9 @@ const REDIRECT_TIME: Duration = Duration::from_millis(250);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
+/// A shutdown waits for these polls, so with many replicas they are this much more frequent than a background scan.
+const POLLS_PER_SCAN: u32 = 40;
+
 #[derive(Default)]
 struct ShutdownProgress {
     /// The last term in which this broker has led each partition.
@@ -96,7 +99,7 @@ impl LeadershipManager {
             {
                 return;
             }
-            sleep(self.registry.pause(POLL_INTERVAL)).await;
+            sleep(POLL_INTERVAL.max(self.registry.pause(Duration::ZERO) / POLLS_PER_SCAN)).await;
         }
     }
 
