@@ -8,6 +8,7 @@ import pytest
 from harness.logctl import Logctl
 from harness.process import clean_environment
 from harness.report import DEADLINE
+from schemas.registry import Registry
 from schemas.servers import registry_cluster
 
 TYPES = ("int", "long")
@@ -66,3 +67,21 @@ def test_subjects_whose_names_are_too_long_for_a_file_are_exported(registry, log
     pathlib.Path("all.toml").write_text(logctl.output("export", "--subjects", "exported"))
     assert sorted(json.loads(path.read_text()) for path in pathlib.Path("exported").iterdir()) == list(TYPES)
     logctl.output("apply", "all.toml", "--diff")
+
+
+@pytest.mark.parametrize("status", [403, 404])
+def test_only_a_missing_endpoint_means_that_a_registry_has_no_modes(logctl, status):
+    class Outside(Registry):
+        def respond(self, method, target, body):
+            if target.startswith("/mode/"):
+                return status, {"error_code": status, "message": "no mode for you"}
+            if target.startswith("/config/"):
+                return 404, {"error_code": 40408, "message": "no level"}
+            if method == "POST" and target.split("?")[0] == "/subjects/a" and self.subjects:
+                return self.version("a", 1)
+            return (200, {"compatibilityLevel": "NONE"}) if target == "/config" else super().respond(method, target, body)
+
+    with Outside() as outside:
+        done = logctl.run("apply", declare("int"), "--schema-registry", outside.url)
+        assert (done.returncode == 0, list(outside.subjects)) == ((True, ["a"]) if status == 404 else (False, [])), done
+        assert ("no mode for you" in done.stderr) == (status != 404), done

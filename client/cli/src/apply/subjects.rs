@@ -211,13 +211,12 @@ impl<'a> SubjectPlanner<'a> {
             return Ok(());
         }
         let path = format!("/mode/{}?defaultToGlobal=true", escape_subject(subject));
+        let reply = self.client.get(&path).await?;
         // Karapace has no modes.
-        let mode = self
-            .client
-            .get(&path)
-            .await?
-            .json::<Value>()
-            .unwrap_or_default();
+        if reply.is_not_found() {
+            return Ok(());
+        }
+        let mode = reply.json::<Value>()?;
         let registers = changes
             .iter()
             .any(|change| matches!(change, SubjectChange::Register { .. }));

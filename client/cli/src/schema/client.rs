@@ -113,6 +113,10 @@ impl Reply {
                 .is_some_and(|error| codes.contains(&error.error_code))
     }
 
+    pub fn is_not_found(&self) -> bool {
+        self.response.status.as_u16() == 404
+    }
+
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         self.check()?;
         serde_json::from_slice(&self.response.body).map_err(|_| self.unexpected())
