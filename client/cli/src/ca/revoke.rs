@@ -22,6 +22,8 @@ use crate::security;
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("certificates").required(true).multiple(true))]
+// Clap would put the group before DIR.
+#[command(override_usage = "logctl ca revoke [OPTIONS] <DIR> <NAME...|--certificate <FILE>>")]
 pub struct Options {
     #[command(flatten)]
     pub(super) at: At,
