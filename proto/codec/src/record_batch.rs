@@ -33,6 +33,7 @@ mod recompress;
 mod records;
 mod retain;
 mod rules;
+mod scratch;
 mod sift;
 mod snappy;
 mod stream;

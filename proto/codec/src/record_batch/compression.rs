@@ -4,7 +4,7 @@
 //!
 //! Not here: where the compressed bytes begin and end.
 
-mod lz4;
+pub(super) mod lz4;
 
 use std::borrow::Cow;
 use std::io::{self, Read};
@@ -107,7 +107,7 @@ impl Compression {
             && let Some(bytes) = lz4::decode(input, limit, output)
         {
             output.truncate(bytes);
-            return check_limit(self, bytes, limit);
+            return Ok(());
         }
         output.clear();
         decode(self, input, limit, output)
@@ -224,8 +224,6 @@ pub(super) fn gunzip(input: &[u8]) -> Gunzip<'_> {
     MultiGzDecoder::new(input)
 }
 
-const LZ4_MAGIC: &[u8; 4] = &[0x04, 0x22, 0x4d, 0x18];
-
 pub(super) type Unlz4<'a> = FrameDecoder<NeverEnding<'a>>;
 
 /// An input whose end is an error. The library accepts it as the end of a frame; Java's clients
@@ -246,7 +244,7 @@ impl Read for NeverEnding<'_> {
 /// other.
 pub(super) fn unlz4(input: &[u8]) -> Result<Unlz4<'_>, CompressionError> {
     // The library would also read a legacy format, which no Kafka client writes.
-    if !input.starts_with(LZ4_MAGIC) {
+    if !input.starts_with(lz4::MAGIC) {
         return Err(Compression::Lz4.malformed("not an LZ4 frame"));
     }
     Ok(FrameDecoder::new(NeverEnding(input)))

@@ -11,7 +11,7 @@ use super::compression::{Gunzip, Unlz4, Unzstd, gunzip, unlz4, unzstd};
 use super::{Compression, CompressionError, snappy};
 
 /// Small enough to stay in a processor's cache, large enough to hold many records.
-const PIECE_BYTES: usize = 1 << 15;
+pub(super) const PIECE_BYTES: usize = 1 << 15;
 
 /// Decides, by the number of bytes decompressed so far, whether there may be more. If not, the
 /// result is [`CompressionError::TooLarge`]. It is asked for every piece, so it can also stop for

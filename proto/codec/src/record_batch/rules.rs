@@ -5,8 +5,10 @@
 //!
 //! Not here: the header of the batch, which [`super::validate`] accepted before.
 
-use super::inflate::Wanted;
-use super::{NONE, Passed, RecordStream, RecordsError};
+use super::inflate::{Inflating, Wanted};
+use super::records::opened;
+use super::scratch::with_decompressed;
+use super::{Compression, HEADER_BYTES, NONE, Passed, RecordStream, RecordsError};
 use crate::ErrorCode;
 
 /// The most refused records that are named; a batch with more is not checked to its end.
@@ -46,7 +48,22 @@ pub fn validate_records(
     rules: &RecordRules,
     wanted: Wanted<'_>,
 ) -> Result<RecordsSummary, RecordsError> {
-    let mut stream = RecordStream::open(batch, wanted)?;
+    let (header, codec) = opened(batch)?;
+    let body = batch.get(HEADER_BYTES..header.size()).unwrap_or_default();
+    let check = |codec, body: &[u8]| {
+        let bytes = Inflating::open(codec, body, wanted)?;
+        check_all(RecordStream::new(header, bytes), rules)
+    };
+    let at_once = with_decompressed(codec, body, |records| {
+        wanted(records.len()).then(|| check(Compression::None, records))
+    });
+    at_once.flatten().unwrap_or_else(|| check(codec, body))
+}
+
+fn check_all(
+    mut stream: RecordStream<'_>,
+    rules: &RecordRules,
+) -> Result<RecordsSummary, RecordsError> {
     let mut summary = RecordsSummary {
         max_timestamp: NONE,
         max_timestamp_offset_delta: 0,

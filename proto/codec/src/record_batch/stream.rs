@@ -73,11 +73,18 @@ impl<'a> RecordStream<'a> {
     pub fn open(batch: &'a [u8], wanted: Wanted<'a>) -> Result<RecordStream<'a>, RecordsError> {
         let (header, codec) = super::records::opened(batch)?;
         let body = batch.get(HEADER_BYTES..header.size()).unwrap_or_default();
-        Ok(RecordStream {
+        Ok(RecordStream::new(
             header,
-            bytes: Inflating::open(codec, body, wanted)?,
+            Inflating::open(codec, body, wanted)?,
+        ))
+    }
+
+    pub(super) fn new(header: BatchHeader, bytes: Inflating<'a>) -> RecordStream<'a> {
+        RecordStream {
+            header,
+            bytes,
             next: 0,
-        })
+        }
     }
 
     /// The header of the batch.

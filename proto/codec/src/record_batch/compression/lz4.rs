@@ -1,9 +1,17 @@
 //! The LZ4 frames that Kafka's clients write, coded between the caller's buffers. The library's streams allocate two
-//! blocks for each frame and copy every byte through them.
+//! blocks for each frame, zero one of them and copy every byte through them. Go's clients declare blocks of 4 MiB.
 //!
 //! Output buffers are overwritten rather than cleared, so only what is added to a reused one is zeroed.
 
 use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
+use twox_hash::XxHash32;
+
+pub(super) const MAGIC: &[u8; 4] = &[0x04, 0x22, 0x4d, 0x18];
+
+/// The bits of a frame's flag byte: version 1 with independent blocks, and the two options that clients add.
+const INDEPENDENT_BLOCKS: u8 = 0x60;
+const CONTENT_SIZE: u8 = 0x08;
+const CONTENT_CHECKSUM: u8 = 0x04;
 
 /// The magic number, independent blocks without checksums, 64 KiB blocks, and the header's checksum.
 const HEADER: &[u8] = &[0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
@@ -42,39 +50,130 @@ pub(super) fn encode<'a>(input: &[u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u
     buffer.get(..end.checked_add(END_MARK.len())?)
 }
 
-/// Returns the decoded length, and stops once that exceeds `limit`. `None` for an unusual or malformed frame.
-pub(super) fn decode(frame: &[u8], limit: usize, buffer: &mut Vec<u8>) -> Option<usize> {
-    let (mut rest, mut end) = (frame.strip_prefix(HEADER)?, 0);
-    while rest != END_MARK && end <= limit {
-        let (length, body) = rest.split_first_chunk::<4>()?;
+/// What a frame's header declares.
+struct FrameDescriptor {
+    block_bytes: usize,
+    content_bytes: Option<u64>,
+    has_checksum: bool,
+}
+
+impl FrameDescriptor {
+    /// Also returns what follows the header.
+    fn parse(frame: &[u8]) -> Option<(Self, &[u8])> {
+        let descriptor = frame.strip_prefix(MAGIC)?;
+        let (&[flags, block_size], mut rest) = descriptor.split_first_chunk()?;
+        let block_bytes = match block_size {
+            0x40 => BLOCK_BYTES,
+            0x50 => 256 << 10,
+            0x60 => 1 << 20,
+            0x70 => 4 << 20,
+            _ => return None,
+        };
+        let mut content_bytes = None;
+        if flags & CONTENT_SIZE != 0 {
+            let (size, following) = rest.split_first_chunk()?;
+            (content_bytes, rest) = (Some(u64::from_le_bytes(*size)), following);
+        }
+        let hashed = descriptor.get(..descriptor.len().checked_sub(rest.len())?)?;
+        let [_, expected, ..] = XxHash32::oneshot(0, hashed).to_le_bytes();
+        let blocks = rest.strip_prefix(&[expected])?;
+        let parsed = Self {
+            block_bytes,
+            content_bytes,
+            has_checksum: flags & CONTENT_CHECKSUM != 0,
+        };
+        (flags & !(CONTENT_SIZE | CONTENT_CHECKSUM) == INDEPENDENT_BLOCKS)
+            .then_some((parsed, blocks))
+    }
+
+    /// Whether the content has the declared size, and `trailer` is exactly its checksum, if it has one.
+    fn matches(&self, content: &[u8], trailer: &[u8]) -> bool {
+        let has_size = |bytes| bytes == content.len() as u64;
+        self.content_bytes.is_none_or(has_size)
+            && match self.has_checksum {
+                true => trailer == XxHash32::oneshot(0, content).to_le_bytes(),
+                false => trailer.is_empty(),
+            }
+    }
+}
+
+/// Returns the length of the content, which is at the start of `buffer`. `None` for an unusual or malformed frame, and for
+/// content that is longer than `limit`.
+pub(in crate::record_batch) fn decode(
+    frame: &[u8],
+    limit: usize,
+    buffer: &mut Vec<u8>,
+) -> Option<usize> {
+    let ((descriptor, mut rest), mut end) = (FrameDescriptor::parse(frame)?, 0);
+    loop {
+        let (length, body) = rest.split_first_chunk()?;
+        if *length == END_MARK {
+            return descriptor.matches(buffer.get(..end)?, body).then_some(end);
+        }
         let length = u32::from_le_bytes(*length);
         let (block, following) = body.split_at_checked((length & !UNCOMPRESSED) as usize)?;
-        let output = grown(
-            buffer,
-            end,
-            block.len().saturating_mul(EXPANSION_MAX).min(BLOCK_BYTES),
-        )?;
+        let room = descriptor.block_bytes.min(limit.checked_sub(end)?);
         let bytes = if length & UNCOMPRESSED == 0 {
-            decompress_into(block, output).ok()?
+            let room = room.min(block.len().saturating_mul(EXPANSION_MAX));
+            decompress_into(block, grown(buffer, end, room)?).ok()?
         } else {
-            output.get_mut(..block.len())?.copy_from_slice(block);
+            grown(buffer, end, room.min(block.len()))?
+                .get_mut(..block.len())?
+                .copy_from_slice(block);
             block.len()
         };
-        if bytes == 0 || block.len() > BLOCK_BYTES {
+        if bytes == 0 || block.len() > descriptor.block_bytes {
             return None;
         }
         (rest, end) = (following, end.checked_add(bytes)?);
     }
-    Some(end)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
+    use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
     use crate::record_batch::{Compression::Lz4, compress, decompress};
+
+    fn frame_with(
+        [large, size, checksum, linked, block_checksums]: [bool; 5],
+        input: &[u8],
+    ) -> Vec<u8> {
+        let info = FrameInfo::new()
+            .block_size(if large {
+                BlockSize::Max4MB
+            } else {
+                BlockSize::Max64KB
+            })
+            .content_size(size.then_some(input.len() as u64))
+            .content_checksum(checksum)
+            .block_mode(if linked {
+                BlockMode::Linked
+            } else {
+                BlockMode::Independent
+            })
+            .block_checksums(block_checksums);
+        let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+        encoder.write_all(input).unwrap();
+        encoder.finish().unwrap()
+    }
+
+    #[test]
+    fn the_frames_of_go_and_python_clients_need_no_stream() {
+        let input = b"one event and another ".repeat(9_000);
+        for (large, size, checksum) in [(true, false, true), (false, true, false)] {
+            let frame = frame_with([large, size, checksum, false, false], &input);
+            let mut buffer = Vec::new();
+            assert_eq!(decode(&frame, input.len() - 1, &mut buffer), None);
+            assert_eq!(decode(&frame, input.len(), &mut buffer), Some(input.len()));
+            assert!(buffer == input);
+        }
+    }
 
     proptest! {
         #[test]
@@ -91,9 +190,10 @@ mod tests {
 
         #[test]
         fn damage_and_limits_have_the_same_result_as_in_the_library(
-            input in vec(0..3u8, 1..99), at in 0..999usize, byte in any::<u8>(), cut in 0..2usize, limit in 0..300usize
+            input in vec(0..3u8, 1..99), at in 0..999usize, byte in any::<u8>(), cut in 0..2usize, limit in 0..300usize,
+            options in any::<[bool; 5]>(),
         ) {
-            let mut frame = compress(Lz4, &input).unwrap();
+            let mut frame = frame_with(options, &input);
             let length = frame.len();
             frame[at % length] = byte;
             frame.truncate(length - cut);
