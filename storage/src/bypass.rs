@@ -119,7 +119,9 @@ pub(crate) fn write_next(engine: &Engine) -> Option<u64> {
     // The committer may need `extent_write`, so the wait comes first. The backlog can change meanwhile.
     let expected = begin_write(&log).map_or(0, |extent| extent.bytes());
     let mut permit = engine.scheduler.admit_write(expected);
-    engine.scheduler.yield_to_light_group();
+    engine
+        .scheduler
+        .yield_to_light_groups(|| engine.queue.has_light_entry());
     let writing = log.extent_write.lock();
     let extent = begin_write(&log);
     let bytes = extent.as_ref().map_or(0, Extent::bytes);

@@ -152,10 +152,7 @@ impl Committer {
         let (seed, sequence) = (self.wal.seed(), self.wal.sequence);
         let beside_bulk =
             engine.bypass.active_extents() > 0 || engine.scheduler.has_bulk_in_flight();
-        let is_light = |s: &&Staged| {
-            matches!(s.operation, Operation::Entry { placed: None, .. }) && !s.log.is_heavy()
-        };
-        let light = staged.iter().filter(is_light);
+        let light = staged.iter().filter(|s| s.is_light_entry());
         let light_bytes: usize = light.map(|s| s.operation.weight()).sum();
         if light_bytes > 0 {
             engine.scheduler.begin_light_group();

@@ -4,7 +4,7 @@ use crate::Done;
 use crate::locks::{Condvar, Mutex};
 use crate::log::inner::LogInner;
 use crate::staged::StagedOperation;
-use crate::wal::group::HEADER_BYTES;
+use crate::wal::group::{HEADER_BYTES, Operation};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -15,6 +15,13 @@ pub(crate) const CLOSED: &str = "the disk was closed";
 
 /// One operation that waits for its group.
 pub(crate) type Staged = StagedOperation<Arc<LogInner>>;
+
+impl Staged {
+    /// Whether it is an entry of a light log, with its payload.
+    pub fn is_light_entry(&self) -> bool {
+        matches!(self.operation, Operation::Entry { placed: None, .. }) && !self.log.is_heavy()
+    }
+}
 
 struct Queue {
     staged: VecDeque<Staged>,
@@ -65,6 +72,10 @@ impl CommitQueue {
     /// The number of the last operation queued.
     pub fn last_op(&self) -> u64 {
         self.queue.lock().next_op - 1
+    }
+
+    pub fn has_light_entry(&self) -> bool {
+        self.queue.lock().staged.iter().any(Staged::is_light_entry)
     }
 
     /// As many as fit into one group, at least one.

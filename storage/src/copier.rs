@@ -2,7 +2,7 @@
 //!
 //! Promise: entries of a segment are written in order; a full disk
 //! keeps them in memory until there is space. Nothing here is durable before a checkpoint has
-//! synced it, but writing it to the medium is begun, so that the checkpoint has less to do.
+//! synced it, but its writeback is started (see `writeback_pacer`), so that the checkpoint has less to do.
 //! Entries arrive in runs (see `copy_runs`), so that a segment gets many of them in one write.
 //! Files of dropped segments are removed here too: only here is it certain that nothing is being
 //! written to them.
@@ -11,13 +11,15 @@
 use crate::copy_queue::{Job, LogRun};
 use crate::engine::{Engine, Step};
 use crate::health::DiskWorker;
-use crate::segment::{SegmentFile, Written, damage};
+use crate::segment::{BEGIN_SYNC_BYTES, SegmentFile, Written, damage};
 use crate::tail_cache::{RETAIN_FOR, TailCache};
 use crate::trash;
 use crate::vfs::is_shortage;
+use crate::writeback_pacer::{PIECE_BYTES, WritebackPacer};
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -34,13 +36,82 @@ pub(crate) struct Copier {
     held: Vec<Job>,
     /// Absent during recovery, whose entries may lack their payloads.
     cache: Option<TailCache>,
+    writeback: WritebackPacer<CopiedRange>,
+}
+
+/// Bytes of a segment that are in the page cache.
+struct CopiedRange {
+    segment: Arc<SegmentFile>,
+    range: Range<u64>,
+    wants_page_cache: bool,
+}
+
+impl CopiedRange {
+    fn write_back(self, engine: &Engine) {
+        if self.segment.is_dropped() || engine.status.is_poisoned() {
+            return;
+        }
+        let admit = |bytes| {
+            // On a saturated disk, light logs gain more from the memory that the next round frees.
+            if !engine.budget.is_saturated() {
+                engine.scheduler.admit_writeback(bytes);
+            }
+        };
+        if let Err(e) = self.segment.write_back(&self.range, admit) {
+            engine.poison(format!(
+                "writing a segment of log {}: {e}",
+                self.segment.key
+            ));
+        }
+        self.evict_older(&self.range);
+    }
+
+    fn evict_older(&self, range: &Range<u64>) {
+        if !self.wants_page_cache {
+            self.segment.evict_older(range);
+        }
+    }
+
+    /// Queues its writeback in pieces, unless it is too short or has bypassed the write-ahead log.
+    fn queue(self, pacer: &mut WritebackPacer<Self>) {
+        let Some(unstarted) = self.segment.unstarted_part(&self.range) else {
+            return self.evict_older(&self.range);
+        };
+        self.evict_older(&(self.range.start..unstarted.start));
+        for start in unstarted.step_by(PIECE_BYTES as usize) {
+            let end = self.range.end.min(start + PIECE_BYTES);
+            let piece = Self {
+                segment: self.segment.clone(),
+                range: start..end,
+                ..self
+            };
+            // A short range takes those before it along.
+            pacer.push(piece, BEGIN_SYNC_BYTES.max(end - start));
+        }
+    }
 }
 
 impl Copier {
-    /// A round that includes the runs which could still grow.
+    /// A round that includes the runs which could still grow, and all its writeback.
     pub fn step(&mut self, engine: &Engine) -> Step {
         engine.copies.close_runs();
-        self.round(engine)
+        let step = self.round(engine);
+        let pieces = self.writeback.take_all();
+        pieces
+            .into_iter()
+            .for_each(|piece| piece.write_back(engine));
+        step
+    }
+
+    /// Returns when to call again, if writeback remains.
+    fn start_due_writeback(&mut self, engine: &Engine) -> Option<Instant> {
+        let began = Instant::now();
+        let pieces = self.writeback.take_due(began);
+        pieces
+            .into_iter()
+            .for_each(|piece| piece.write_back(engine));
+        engine.stats.copier_time.add(began.elapsed());
+        self.writeback.next_due()
     }
 
     /// One round: what is queued, by segment. A drop ends a round, so that it comes after its copies.
@@ -106,7 +177,7 @@ impl Copier {
     fn write_all(&mut self, engine: &Engine, runs: Vec<LogRun>) -> bool {
         let mut runs = runs.into_iter();
         while let Some(run) = runs.next() {
-            match write(engine, &run) {
+            match write(engine, &run, &mut self.writeback) {
                 Ok(()) => self.release(engine, &run),
                 Err(e) if is_shortage(&e) => {
                     self.held
@@ -182,7 +253,7 @@ fn gather(jobs: &mut VecDeque<Job>) -> Vec<LogRun> {
     runs
 }
 
-fn write(engine: &Engine, run: &LogRun) -> io::Result<()> {
+fn write(engine: &Engine, run: &LogRun, pacer: &mut WritebackPacer<CopiedRange>) -> io::Result<()> {
     let Some(segment) = run.copies.first().map(|c| c.segment.clone()) else {
         return Ok(());
     };
@@ -190,13 +261,6 @@ fn write(engine: &Engine, run: &LogRun) -> io::Result<()> {
     let written = if segment.is_dropped() {
         None
     } else {
-        // On a saturated disk, light logs gain more from the memory that this frees.
-        if !engine.budget.is_saturated() {
-            let end = run.copies.last().map_or(0, |c| c.row.end_position());
-            engine
-                .scheduler
-                .admit_writeback(segment.writeback_bytes(end));
-        }
         write_or_fence(&segment, run)?
     };
     if let Some(written) = written {
@@ -206,9 +270,12 @@ fn write(engine: &Engine, run: &LogRun) -> io::Result<()> {
         if written.newly_dirty {
             engine.dirty.add_segment(segment.clone());
         }
-        if !run.log.wants_page_cache() {
-            segment.evict_older(written_before);
-        }
+        let copied = CopiedRange {
+            segment: segment.clone(),
+            range: written_before..segment.written_bytes(),
+            wants_page_cache: run.log.wants_page_cache(),
+        };
+        copied.queue(pacer);
         trim(engine, &segment);
         sync_if_many(engine);
     }
@@ -324,19 +391,30 @@ pub(crate) fn run(engine: &Engine, copier: &Mutex<Copier>) {
     let _guard = engine.poison_on_panic("copier");
     let mut held = false;
     while !engine.status.is_closed() {
-        let expiry = copier.lock().expire_cache();
+        let deadline = {
+            let mut copier = copier.lock();
+            let writeback = copier.start_due_writeback(engine);
+            writeback.into_iter().chain(copier.expire_cache()).min()
+        };
         let (is_urgent, is_stopped) = (
             || engine.budget.is_copy_urgent(),
             || engine.status.is_stopped(),
         );
-        if !held && !engine.copies.wait_for_round(expiry, is_urgent, is_stopped) && !is_stopped() {
+        if !held
+            && !engine
+                .copies
+                .wait_for_round(deadline, is_urgent, is_stopped)
+            && !is_stopped()
+        {
             copier.lock().fit_cache(engine);
             continue;
         }
         let began = Instant::now();
         let (step, holds_back) = {
             let mut copier = copier.lock();
-            (copier.round(engine), copier.holds_back())
+            let step = copier.round(engine);
+            copier.writeback.end_round(began, Instant::now());
+            (step, copier.holds_back())
         };
         held = holds_back;
         engine.stats.copier_time.add(began.elapsed());
@@ -419,7 +497,7 @@ mod tests {
         // A deletion that found no descriptor just before.
         let mut copier = Copier {
             held: vec![Job::Trash(log.0.clone())],
-            cache: None,
+            ..Copier::default()
         };
         engine.status.set_lacks_space(DiskWorker::Copier, true);
         assert_eq!(copier.free(engine), Step::Moved);

@@ -59,6 +59,7 @@ mod types;
 pub mod vfs;
 mod wal;
 mod workers;
+mod writeback_pacer;
 
 pub use disk::{Disk, Space};
 pub use disk_speed::{DiskSpeed, DiskSpeedError, PacedWrites, SyncedWrites, disk_speed};

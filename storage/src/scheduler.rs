@@ -8,9 +8,10 @@
 pub(crate) mod window;
 
 use crate::Pump;
-use crate::locks::{Condvar, Mutex, MutexGuard};
+use crate::locks::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 use window::{SMALL_GROUP_BYTES_MAX, WalWrite, WindowController, WriteWindow};
 
@@ -27,8 +28,9 @@ const WRITEBACK_TIME: Duration = Duration::from_millis(4);
 /// I/O starts after this long even if the window is full, so that one hung read does not stop the writes.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// How long an extent waits for a light log's WAL write to end.
-const YIELD_MAX: Duration = Duration::from_millis(4);
+/// An extent waits for the light logs' WAL write in flight, and for the one that is queued behind it, but no longer than this.
+const YIELD_GROUPS_MAX: usize = 2;
+const YIELD_MAX: Duration = Duration::from_millis(10);
 
 /// After a larger group, the WAL counts as busy for so long.
 const BUSY_GROUP_BYTES: usize = 128 << 10;
@@ -44,25 +46,63 @@ struct SchedulerState {
     controller: WindowController,
     protects_until: Duration,
     wal_busy_until: Duration,
-    /// The number of the WAL group in flight, if it has entries of light logs.
-    light_group: Option<u64>,
+    /// The WAL group in flight has entries of light logs.
+    is_light_group: bool,
     permit_bytes: u64,
     writeback_bytes: u64,
     writeback_until: Duration,
-    /// The tickets of the threads that wait for the window, oldest first.
-    waiters: VecDeque<u64>,
+    /// The threads that wait for the window, oldest first.
+    waiters: VecDeque<Waiter>,
     next_ticket: u64,
 }
 
+struct Waiter {
+    ticket: u64,
+    request: Request,
+    thread: Thread,
+}
+
+#[derive(Clone, Copy)]
+struct Request {
+    bytes: u64,
+    is_writeback: bool,
+}
+
 impl SchedulerState {
-    fn in_flight(&mut self, now: Duration) -> u64 {
-        if now >= self.writeback_until {
-            self.writeback_bytes = 0;
-        }
-        self.permit_bytes + self.writeback_bytes
+    fn may_start(&self, request: Request, is_first: bool, now: Duration) -> bool {
+        request.is_writeback && self.fits_writeback_share(request.bytes, now)
+            || is_first && self.admits(request.bytes, now)
     }
 
-    fn admits(&mut self, bytes: u64, now: Duration) -> bool {
+    /// When the request may become able to start although nobody wakes it.
+    fn retry_at(&self, request: Request, is_first: bool, now: Duration) -> Option<Duration> {
+        Some(self.writeback_until).filter(|at| (is_first || request.is_writeback) && now < *at)
+    }
+
+    /// The waiters that can start, or must set a timer. The others would only take a core from an acknowledgement.
+    fn waiters_to_wake(&self, now: Duration) -> impl Iterator<Item = &Waiter> {
+        let is_affected = move |(at, waiter): &(usize, &Waiter)| {
+            self.may_start(waiter.request, *at == 0, now)
+                || self.retry_at(waiter.request, *at == 0, now).is_some()
+        };
+        let waiters = self.waiters.iter().enumerate();
+        waiters.filter(is_affected).map(|(_, waiter)| waiter)
+    }
+
+    fn wake_waiters(&self, now: Duration) {
+        self.waiters_to_wake(now)
+            .for_each(|waiter| waiter.thread.unpark());
+    }
+
+    fn writeback_in_flight(&self, now: Duration) -> u64 {
+        self.writeback_bytes * u64::from(now < self.writeback_until)
+    }
+
+    fn in_flight(&self, now: Duration) -> u64 {
+        self.permit_bytes + self.writeback_in_flight(now)
+    }
+
+    fn admits(&self, bytes: u64, now: Duration) -> bool {
         let in_flight = self.in_flight(now);
         // Extents slightly exceed their nominal size. That must not cost a writer unless light logs are active.
         let needed = if now < self.protects_until {
@@ -78,17 +118,15 @@ impl SchedulerState {
     /// A quarter of the window needs no turn: one thread starts many short writebacks, and each would wait for every
     /// extent and read.
     fn fits_writeback_share(&self, bytes: u64, now: Duration) -> bool {
-        let started = self.writeback_bytes * u64::from(now < self.writeback_until);
-        started + bytes <= self.controller.window().bytes() / 4
+        self.writeback_in_flight(now) + bytes <= self.controller.window().bytes() / 4
     }
 
-    /// The group that an extent lets finish first. A window with room for several extents shows that the device is fast
-    /// enough without that.
-    fn group_to_yield_to(&self, now: Duration) -> Option<u64> {
+    /// Whether an extent lets the next WAL write finish first. A window with room for several extents shows that the device
+    /// is fast enough without that.
+    fn extents_yield(&self, is_light_queued: bool, now: Duration) -> bool {
         let window = self.controller.window();
         let is_narrow = window.bytes() < 2 * window.extent_bytes();
-        self.light_group
-            .filter(|_| is_narrow && now < self.protects_until)
+        is_narrow && now < self.protects_until && (self.is_light_group || is_light_queued)
     }
 
     fn add_writeback(&mut self, bytes: u64, now: Duration) {
@@ -118,7 +156,7 @@ impl SchedulerState {
             self.wal_busy_until = now + BUSY_FOR;
         }
         self.writeback_until = now;
-        self.light_group = None;
+        self.is_light_group = false;
         self.controller.record(write, now < self.protects_until);
     }
 }
@@ -129,7 +167,7 @@ pub(crate) struct DiskScheduler {
     opened: Instant,
     groups: AtomicU64,
     state: Mutex<SchedulerState>,
-    changed: Condvar,
+    group_ended: Condvar,
 }
 
 /// Bytes of the window, until it is dropped.
@@ -142,14 +180,15 @@ impl IoPermit<'_> {
     pub fn resize(&mut self, bytes: u64) {
         let mut state = self.scheduler.state.lock();
         state.permit_bytes = state.permit_bytes - self.bytes + bytes;
-        self.bytes = bytes;
+        if std::mem::replace(&mut self.bytes, bytes) > bytes {
+            state.wake_waiters(self.scheduler.now());
+        }
     }
 }
 
 impl Drop for IoPermit<'_> {
     fn drop(&mut self) {
         self.resize(0);
-        self.scheduler.changed.notify_all();
     }
 }
 
@@ -160,7 +199,7 @@ impl DiskScheduler {
             opened: Instant::now(),
             groups: AtomicU64::new(0),
             state: Mutex::default(),
-            changed: Condvar::default(),
+            group_ended: Condvar::default(),
         }
     }
 
@@ -174,24 +213,34 @@ impl DiskScheduler {
 
     /// A WAL write with entries of light logs begins. [`Self::record`] ends it.
     pub fn begin_light_group(&self) {
-        self.state.lock().light_group = Some(self.groups.load(Ordering::Relaxed));
+        self.state.lock().is_light_group = true;
     }
 
-    /// Waits for at most one such write. It takes two requests, data and flush, and each could queue behind an extent.
-    pub fn yield_to_light_group(&self) {
-        let state = self.state.lock();
-        if let Some(group) = state.group_to_yield_to(self.now())
-            && self.pump == Pump::Threads
-        {
-            let is_in_flight = |state: &mut SchedulerState| state.light_group == Some(group);
-            drop(self.changed.wait_while(state, YIELD_MAX, is_in_flight));
+    /// Waits for such writes. Each takes two or three requests to the device, and every one could queue behind an extent.
+    pub fn yield_to_light_groups(&self, is_light_queued: impl Fn() -> bool) {
+        if self.pump == Pump::Manual || !self.protects() {
+            return;
+        }
+        let deadline = self.now() + YIELD_MAX;
+        for _ in 0..YIELD_GROUPS_MAX {
+            let (group, is_queued) = (self.groups.load(Ordering::Relaxed), is_light_queued());
+            let (state, now) = (self.state.lock(), self.now());
+            if !state.extents_yield(is_queued, now) {
+                return;
+            }
+            let is_unfinished = |_: &mut _| self.groups.load(Ordering::Relaxed) == group;
+            let left = deadline.saturating_sub(now);
+            drop(self.group_ended.wait_while(state, left, is_unfinished));
         }
     }
 
     pub fn record(&self, write: &WalWrite) {
         self.groups.fetch_add(1, Ordering::Relaxed);
-        self.state.lock().record(write, self.now());
-        self.changed.notify_all();
+        let (mut state, now) = (self.state.lock(), self.now());
+        state.record(write, now);
+        state.wake_waiters(now);
+        drop(state);
+        self.group_ended.notify_all();
     }
 
     /// Whether light logs are active.
@@ -221,7 +270,10 @@ impl DiskScheduler {
 
     /// Blocks until a synchronous write may start.
     pub fn admit_write(&self, bytes: u64) -> IoPermit<'_> {
-        self.wait_for_window(bytes, false).permit_bytes += bytes;
+        self.enter_window(Request {
+            bytes,
+            is_writeback: false,
+        });
         IoPermit {
             scheduler: self,
             bytes,
@@ -244,8 +296,10 @@ impl DiskScheduler {
     /// Blocks until writeback may be started.
     pub fn admit_writeback(&self, bytes: u64) {
         if bytes > 0 && self.protects() {
-            self.wait_for_window(bytes, true)
-                .add_writeback(bytes, self.now());
+            self.enter_window(Request {
+                bytes,
+                is_writeback: true,
+            });
         }
     }
 
@@ -255,29 +309,32 @@ impl DiskScheduler {
         self.state.lock().next_ticket
     }
 
-    fn wait_for_window(&self, bytes: u64, is_writeback: bool) -> MutexGuard<'_, SchedulerState> {
-        let mut state = self.state.lock();
-        let (ticket, deadline) = (state.next_ticket, self.now() + WAIT_MAX);
+    /// Waits for the request's turn, and counts its bytes as in flight.
+    fn enter_window(&self, request: Request) {
+        let (mut state, mut now) = (self.state.lock(), self.now());
+        let (ticket, deadline) = (state.next_ticket, now + WAIT_MAX);
         state.next_ticket += 1;
-        if self.pump == Pump::Manual {
-            return state;
-        }
-        state.waiters.push_back(ticket);
-        loop {
-            let (now, is_first) = (self.now(), state.waiters.front() == Some(&ticket));
-            let has_share = is_writeback && state.fits_writeback_share(bytes, now);
-            if has_share || now >= deadline || (is_first && state.admits(bytes, now)) {
+        state.waiters.push_back(Waiter {
+            ticket,
+            request,
+            thread: thread::current(),
+        });
+        while self.pump == Pump::Threads && now < deadline {
+            let is_first = state.waiters.front().is_some_and(|w| w.ticket == ticket);
+            if state.may_start(request, is_first, now) {
                 break;
             }
-            let until = match (is_first || is_writeback) && now < state.writeback_until {
-                true => state.writeback_until,
-                false => deadline,
-            };
-            state = self.changed.wait(state, until.saturating_sub(now));
+            let until = state.retry_at(request, is_first, now).unwrap_or(deadline);
+            drop(state);
+            thread::park_timeout(until.saturating_sub(now));
+            (state, now) = (self.state.lock(), self.now());
         }
-        state.waiters.retain(|other| *other != ticket);
-        self.changed.notify_all();
-        state
+        state.waiters.retain(|waiter| waiter.ticket != ticket);
+        match request.is_writeback {
+            true => state.add_writeback(request.bytes, now),
+            false => state.permit_bytes += request.bytes,
+        }
+        state.wake_waiters(now);
     }
 }
 
@@ -318,17 +375,52 @@ mod tests {
     }
 
     #[test]
-    fn extents_yield_to_a_light_group_only_while_the_window_is_narrow() {
+    fn only_waiters_that_can_start_or_need_a_timer_are_woken() {
         let (mut state, now) = (SchedulerState::default(), Duration::ZERO);
-        for (took, group) in [(WAIT_MAX, Some(7)), (Duration::ZERO, None)] {
+        (0..20).for_each(|_| state.record(&slow_write(100), now));
+        let requests = [
+            (1 << 20, false),
+            (1 << 20, false),
+            (300_000, true),
+            (1 << 20, false),
+        ];
+        for (ticket, (bytes, is_writeback)) in (0..).zip(requests) {
+            state.waiters.push_back(Waiter {
+                ticket,
+                request: Request {
+                    bytes,
+                    is_writeback,
+                },
+                thread: thread::current(),
+            });
+        }
+        let woken = |state: &SchedulerState| -> Vec<u64> {
+            state.waiters_to_wake(now).map(|w| w.ticket).collect()
+        };
+        assert_eq!(woken(&state), [0], "the window is empty");
+        state.permit_bytes = 1 << 20;
+        assert!(
+            woken(&state).is_empty(),
+            "a WAL write ends beside an extent"
+        );
+        state.add_writeback(400_000, now);
+        assert_eq!(woken(&state), [0, 2], "nobody says when writeback ends");
+    }
+
+    #[test]
+    fn extents_yield_to_written_and_queued_light_entries_only_while_the_window_is_narrow() {
+        let (mut state, now) = (SchedulerState::default(), Duration::ZERO);
+        for (took, yields) in [(WAIT_MAX, true), (Duration::ZERO, false)] {
             let write = WalWrite {
                 took,
                 ..slow_write(100)
             };
             (0..50).for_each(|_| state.record(&write, now));
-            assert_eq!(state.light_group.replace(7), None);
-            assert_eq!(state.group_to_yield_to(now), group);
-            assert_eq!(state.group_to_yield_to(now + PROTECT_FOR), None);
+            assert!(!state.extents_yield(false, now));
+            assert_eq!(state.extents_yield(true, now), yields);
+            state.is_light_group = true;
+            assert_eq!(state.extents_yield(false, now), yields);
+            assert!(!state.extents_yield(true, now + PROTECT_FOR));
         }
     }
 

@@ -38,7 +38,7 @@ use std::time::SystemTime;
 const LOG_STEP_BYTES: Range<u64> = 64 << 10..16 << 20;
 const LEDGER_STEP_BYTES: Range<u64> = 4 << 10..1 << 20;
 /// Shorter pieces keep a disk busy with many small writes.
-const BEGIN_SYNC_BYTES: u64 = 64 << 10;
+pub(crate) const BEGIN_SYNC_BYTES: u64 = 64 << 10;
 
 /// A segment as retention and its owner see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -291,26 +291,10 @@ impl SegmentFile {
         self.written_bytes
             .store(last.row.end_position(), Ordering::Release);
         self.written_rows.store(rows, Ordering::Release);
-        self.begin_sync(&*log, last.row.end_position())?;
         Ok(Written {
             created,
             newly_dirty,
         })
-    }
-
-    /// Spreads the writes that a checkpoint would make all at once: whoever syncs meanwhile would wait behind them.
-    fn begin_sync(&self, log: &dyn VfsFile, written: u64) -> io::Result<()> {
-        let Some(range) = to_begin(self.begun_bytes.load(Ordering::Relaxed), written) else {
-            return Ok(());
-        };
-        self.begun_bytes.store(range.end, Ordering::Relaxed);
-        log.begin_sync(range)
-    }
-
-    /// The bytes whose writeback a write up to `end` will start.
-    pub fn writeback_bytes(&self, end: u64) -> u64 {
-        to_begin(self.begun_bytes.load(Ordering::Relaxed), end)
-            .map_or(0, |range| range.end - range.start)
     }
 
     /// What is not in the `.log` yet. Payloads that an earlier run placed have no bytes here.

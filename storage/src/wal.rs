@@ -14,7 +14,7 @@ pub(crate) mod progress;
 pub(crate) mod reader;
 pub(crate) mod writer;
 
-use crate::codec::{Put, crc, u32_at, u64_at};
+use crate::codec::{crc, u32_at, u64_at};
 use crate::mmap::AlignedBuf;
 use crate::scheduler::DiskScheduler;
 use crate::types::BLOCK_BYTES;
@@ -56,10 +56,7 @@ impl Aligned {
 
 /// The seed of every checksum in a file of this number on this disk.
 pub(crate) fn file_seed(disk: u128, number: u64) -> u32 {
-    let mut put = Put::default();
-    put.u128(disk);
-    put.u64(number);
-    crc(0, &put.0)
+    crc(crc(0, &disk.to_le_bytes()), &number.to_le_bytes())
 }
 
 pub(crate) fn encode_header(out: &mut [u8], disk: u128, number: u64, file_bytes: u64) {

@@ -13,9 +13,9 @@ const RETAINED_BYTES: u64 = 4 << 20;
 const STEP_BYTES: u64 = 2 << 20;
 
 impl SegmentFile {
-    /// Called after the copier has advanced from `written_before`.
-    pub fn evict_older(&self, written_before: u64) {
-        let range = newly_evictable(written_before, self.written_bytes());
+    /// Called for each copied range, after its writeback has been started: the kernel evicts no dirty page.
+    pub fn evict_older(&self, copied: &Range<u64>) {
+        let range = newly_evictable(copied.start, copied.end);
         if !range.is_empty() {
             let log = self.handles.lock().log.clone();
             log.inspect(|log| log.evict(range));

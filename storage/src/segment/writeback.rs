@@ -1,11 +1,35 @@
 //! Starts the writeback of a segment's files ahead of their sync.
 
-use super::{SegmentFile, row_at};
+use super::{SegmentFile, row_at, to_begin};
 use crate::types::BLOCK_BYTES;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 impl SegmentFile {
+    /// The part of a copied range whose writeback is left to start. `None` if too little has collected.
+    pub fn unstarted_part(&self, copied: &Range<u64>) -> Option<Range<u64>> {
+        let begun = self.begun_bytes.load(Ordering::Relaxed);
+        to_begin(begun, copied.end).map(|_| copied.start.max(begun)..copied.end)
+    }
+
+    /// Starts to write back a piece of such a part, with the short ranges before it, if the file is open. A checkpoint would
+    /// write them all at once, and whoever syncs meanwhile would wait behind them. Calls `admit` with the size first.
+    pub fn write_back(&self, piece: &Range<u64>, admit: impl FnOnce(u64)) -> io::Result<()> {
+        let range = match self.begun_bytes.load(Ordering::Relaxed) {
+            // A later extent has moved the position, but has flushed only its own range.
+            begun if begun >= piece.end => Some(piece.clone()),
+            begun => to_begin(begun, piece.end),
+        };
+        let log = self.handles.lock().log.clone();
+        let Some((log, range)) = log.zip(range) else {
+            return Ok(());
+        };
+        admit(range.end - range.start);
+        self.begun_bytes.fetch_max(range.end, Ordering::Relaxed);
+        log.begin_sync(range)
+    }
+
     /// Whether [`Self::start_writeback`] has anything to do.
     pub fn awaits_writeback(&self) -> bool {
         self.written_rows() > self.begun_rows.load(Ordering::Relaxed)
