@@ -8,4 +8,5 @@ pub mod config;
 pub mod metrics;
 pub mod tasks;
 pub mod text;
+pub mod wakeups;
 pub mod watch;

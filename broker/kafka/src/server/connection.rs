@@ -15,6 +15,7 @@ use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, FuturesOrdered, SelectAll, StreamExt, select_all, unfold};
 use logd_base::login::{AuthError, Authenticator, Disposition};
 use logd_base::metrics;
+use logd_base::wakeups::WakerProxy;
 use logd_network::{
     ClientRegistration, ConnectionLimits, Deadlines, Inbox, IoState, ListenerSettings,
     MemoryPermit, ReadProgress, SharedLimits, TimeoutKind, log_closed, log_rejected,
@@ -26,7 +27,7 @@ use logd_proto::api::served::{
 use logd_proto::frame::{FrameError, SIZE_BYTES};
 use logd_proto::share_fetch;
 use std::convert::Infallible;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -233,6 +234,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
     /// Each pass starts a request, parses a frame, or waits for one event.
     async fn run(&mut self) -> Result<Infallible, CloseReason> {
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        let waker = WakerProxy::default();
         loop {
             if self.bytes_since_yield >= BYTES_PER_TURN {
                 self.bytes_since_yield = 0;
@@ -262,11 +264,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
                 continue;
             }
             let has_deadline = self.check_deadlines(reads, timer.as_mut())?;
+            let awaits_response = !self.in_flight.is_empty();
+            let response = poll_fn(|cx| waker.poll(cx, |cx| self.in_flight.poll_next_unpin(cx)));
             tokio::select! {
                 biased;
                 () = self.read_progress.shed() => return Err(CloseReason::Unread),
                 written = self.outbox.write(&mut self.writer), if !self.outbox.is_done() => self.on_written(written?),
-                Some(first) = self.in_flight.next(), if !self.in_flight.is_empty() => self.on_responses(first)?,
+                Some(first) = response, if awaits_response => self.on_responses(first)?,
                 read = self.inbox.fill(&mut self.reader, &self.connection.limits), if reads => match read? {
                     0 => return Err(self.on_end_of_stream().await),
                     bytes => self.on_read(bytes),

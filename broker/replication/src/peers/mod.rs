@@ -17,6 +17,7 @@ mod link;
 mod listener;
 mod reachable;
 mod request_table;
+mod response_queue;
 mod server;
 mod transport;
 mod tunnel;

@@ -9,11 +9,11 @@ use super::compatibility::{Incompatibility, check_compatibility, lineage_of};
 use super::endpoint::MESSAGE_BYTES_MAX;
 use super::incoming::Caller;
 use super::reachable::ReachableDecoder;
+use super::response_queue::{ResponseSender, response_queue};
 use super::transport::ResponseStream;
 use super::{PeerRequestHandler, PeerServerContext, disk_id};
 use crate::raft::DiskId;
 use futures_util::future::{BoxFuture, CatchUnwind};
-use futures_util::stream::poll_fn;
 use futures_util::{FutureExt, StreamExt};
 use logd_proto::rpc::peer::Envelope;
 use logd_proto::rpc::peer::broker_server::Broker;
@@ -27,17 +27,9 @@ use std::future::ready;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use tokio::sync::mpsc;
-use tokio::task::coop::unconstrained;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, info};
-
-/// Messages of one exchange that are being worked on; beyond it the peer's stream is not read.
-const CONCURRENT_REQUESTS_MAX: usize = 4_096;
-
-/// Started requests on their way from the reader to the response stream.
-const QUEUED_RESPONSES_MAX: usize = 1_024;
 
 /// The caller of an exchange says who it is in these headers.
 const CLUSTER: &str = "logd-cluster";
@@ -275,13 +267,11 @@ impl Broker for BrokerService {
         let body = request.extensions().get::<Passed>().and_then(Passed::take);
         let body = body.ok_or_else(|| Status::internal("the exchange has no body"))?;
         info!(disk = stream.disk, "a peer opened a stream");
-        let (sender, mut pending) = mpsc::channel(QUEUED_RESPONSES_MAX);
+        let (sender, responses) = response_queue();
         let requests = Messages::new(body, MESSAGE_BYTES_MAX);
         tokio::spawn(read(stream, requests, sender));
         // tonic writes all responses that are ready as one frame.
-        let responses = poll_fn(move |cx| pending.poll_recv(cx))
-            .map(|(id, body)| unconstrained(body).map(move |body| Ok(Envelope { id, body })))
-            .buffer_unordered(CONCURRENT_REQUESTS_MAX);
+        let responses = responses.map(|(id, body)| Ok(Envelope { id, body }));
         Ok(Response::new(Box::pin(responses)))
     }
 }
@@ -323,7 +313,7 @@ fn group_response(kind: Kind) -> Body {
 async fn read(
     mut stream: IncomingStream,
     mut requests: Messages,
-    responses: mpsc::Sender<(u64, PendingResponse)>,
+    responses: ResponseSender<PendingResponse>,
 ) {
     loop {
         let Envelope { id, body } = match requests.next().await {
@@ -334,11 +324,7 @@ async fn read(
                 return;
             }
         };
-        if responses
-            .send((id, start(&mut stream, body)))
-            .await
-            .is_err()
-        {
+        if !responses.send(id, start(&mut stream, body)).await {
             return;
         }
     }

@@ -6,6 +6,7 @@
 //! a new generator each time costs nothing that matters.
 //! Not here: time, which is tokio's and can be paused.
 
+mod idle_waker;
 mod mpsc;
 mod scheduler;
 mod watch;

@@ -8,10 +8,11 @@
 //!
 //! The queues are bounded by the number of tasks, because a task is queued at most once.
 
+use super::idle_waker::IdleWaker;
 use crate::metrics;
 use async_task::{Runnable, Task};
 use futures_util::FutureExt;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -51,6 +52,7 @@ struct Shared {
     /// Whether a full turn was queued during this window. With fewer active groups, collecting only delays their batches.
     had_backlog: AtomicBool,
     is_busy: AtomicBool,
+    idle_waker: OnceLock<IdleWaker>,
 }
 
 #[derive(Default)]
@@ -103,9 +105,17 @@ impl Scheduler {
             let count = tokio::runtime::Handle::current().metrics().num_workers();
             self.shared.ready.lock().awake_workers = count;
             let pool = Arc::new(WorkerPool(self.shared.clone()));
-            (0..count)
-                .map(|_| pool.clone().work(count as u32))
-                .collect()
+            let workers = (0..count).map(|_| pool.clone().work(count as u32));
+            let mut tasks: JoinSet<()> = workers.collect();
+            if let Some((waker, receiver)) = IdleWaker::new() {
+                let shared = self.shared.clone();
+                tasks.spawn(async move {
+                    let waker = shared.idle_waker.get_or_init(|| waker);
+                    let wake = || Shared::wake_worker(shared.ready.lock());
+                    waker.relay(receiver, wake).await;
+                });
+            }
+            tasks
         });
         let _entered = self.shared.enter();
         start();
@@ -175,10 +185,21 @@ impl Shared {
         });
     }
 
-    /// Wakes another worker only if those that are awake have a full turn each.
     fn enqueue(&self, task: Runnable) {
         let mut ready = self.ready.lock();
         ready.tasks.push_back(task);
+        if ready.awake_workers == 0 {
+            drop(ready);
+            if self.idle_waker.get().is_some_and(IdleWaker::wake_if_idle) {
+                return;
+            }
+            ready = self.ready.lock();
+        }
+        Self::wake_worker(ready);
+    }
+
+    /// Wakes another worker only if those that are awake have a full turn each.
+    fn wake_worker(mut ready: MutexGuard<'_, ReadyQueue>) {
         if ready.tasks.len() > ready.awake_workers * TASKS_PER_TURN
             && let Some(worker) = ready.idle_workers.pop()
         {

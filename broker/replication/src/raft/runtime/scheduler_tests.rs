@@ -127,3 +127,27 @@ fn load_on_few_groups_does_not_make_batches_wait() {
         assert_eq!(scheduler.is_busy(), expected, "{tasks} tasks");
     }
 }
+
+/// The runtime is idle for some of the wake-ups, and falls asleep during others.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_wakeup_from_another_thread_is_lost() {
+    let scheduler = Scheduler::default();
+    let (requests, mut incoming) = tokio::sync::mpsc::unbounded_channel();
+    let (responses, returned) = std::sync::mpsc::channel();
+    scheduler.spawn(async move {
+        while let Some(n) = incoming.recv().await {
+            responses.send(n).unwrap();
+        }
+    });
+    let committer = std::thread::spawn(move || {
+        for n in 0..2_000u64 {
+            std::thread::sleep(Duration::from_micros(n % 50 * 4));
+            requests.send(n).unwrap();
+            requests.send(n).unwrap();
+            let next = || returned.recv_timeout(Duration::from_secs(60));
+            assert_eq!([next(), next()], [Ok(n); 2]);
+        }
+    });
+    committer.join().unwrap();
+    assert!(scheduler.shared.idle_waker.get().is_some());
+}
