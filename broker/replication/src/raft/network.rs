@@ -204,8 +204,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let retries = self.retries.clone();
         let pause = move || match &retries {
             _ if progress.lacks_space(to) => TRY_FULL_AGAIN,
-            Some(retries) => retries.backoff(to, TRY_AGAIN, Instant::now()),
-            None => TRY_AGAIN,
+            // Writes that need this follower must not wait behind idle groups.
+            Some(retries) if progress.members().commits_without(to) => {
+                retries.backoff(to, TRY_AGAIN, Instant::now())
+            }
+            _ => TRY_AGAIN,
         };
         Some(Backoff::new(std::iter::repeat_with(pause)))
     }

@@ -86,6 +86,12 @@ impl Members {
             .filter(|voter| self.is_in_sync(*voter))
     }
 
+    /// Whether the other voters that are in sync are a majority.
+    pub(super) fn commits_without(&self, replica: DiskId) -> bool {
+        !self.changing
+            && self.isr().filter(|voter| *voter != replica).count() > self.voters.len() / 2
+    }
+
     /// Entries that a replica is behind the leader.
     pub fn lag(&self, replica: DiskId) -> u64 {
         let matched = self.matched.get(&replica).copied().unwrap_or(0);
@@ -418,5 +424,27 @@ mod tests {
     #[should_panic(expected = "inherits its place")]
     fn an_isr_that_grows_by_an_election_is_detected() {
         check(&[(3, SyncState::Inherited)], Some(1));
+    }
+
+    #[test]
+    fn a_follower_is_needed_unless_the_others_in_sync_are_a_majority() {
+        for (voters, in_sync, commits) in [
+            (3, 2, true),
+            (3, 1, false),
+            (2, 2, false),
+            (5, 3, true),
+            (5, 2, false),
+        ] {
+            let members = Members {
+                voters: (1..=voters).collect(),
+                sync: (1..=in_sync).map(|id| (id, SyncState::CaughtUp)).collect(),
+                ..Members::default()
+            };
+            assert_eq!(
+                members.commits_without(voters),
+                commits,
+                "{in_sync} of {voters}"
+            );
+        }
     }
 }

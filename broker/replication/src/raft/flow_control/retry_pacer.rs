@@ -13,7 +13,8 @@ use tokio::time::Instant;
 /// The distance between two retries. It delays nothing until about 200 groups wait for the same peer.
 const SPACING: Duration = Duration::from_micros(500);
 
-/// Bounds how late a group notices that its follower is back, however many groups wait.
+/// Bounds how late a group notices that its follower is back, however many groups wait. openraft may take one more
+/// backoff before the first response arrives.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// The time of the latest retry that is scheduled for each peer.
