@@ -35,6 +35,7 @@ impl LoadBalancer {
             tokio::time::sleep(self.registry.pause(SAMPLE_INTERVAL)).await;
             let now = Instant::now();
             for partition in self.registry.all() {
+                tokio::task::coop::consume_budget().await;
                 let claim = self.leaders.get(&partition.topic_id(), partition.index());
                 let in_sync =
                     claim.is_some_and(|claim| claim.in_sync.contains(&self.metadata.disk()));

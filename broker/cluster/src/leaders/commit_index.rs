@@ -24,6 +24,7 @@ pub async fn request_missing_commits(host: Arc<dyn ElectionHost>, registry: Arc<
         let previous = std::mem::take(&mut waiting);
         let mut by_leader: BTreeMap<DiskId, Vec<rpc::GroupId>> = BTreeMap::new();
         for partition in registry.all() {
+            tokio::task::coop::consume_budget().await;
             let (key, offsets) = (
                 (partition.topic_id(), partition.index()),
                 partition.offsets(),

@@ -14,7 +14,7 @@
 //! its own timers.
 
 use super::policy::election::{
-    ElectionTimer, Electorate, PreVoteRound, election_intervened, highest_term,
+    ElectionTimer, Electorate, PreVoteRound, election_intervened, highest_term, shared_timeout,
 };
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, join, join_all};
@@ -32,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
+use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 use tracing::{debug, info};
 
@@ -221,13 +222,19 @@ impl ElectionTask {
             let now = peer_states.borrow_and_update().clone();
             self.note_restarts(&now, &mut starts);
             let silent = silence.update(&now, detector);
-            let leaderless = self.leaderless_replicas(&now, &silent);
+            let mut leaderless = self.leaderless_replicas(&now, &silent).await;
             let keys: BTreeSet<_> = leaderless
                 .iter()
                 .map(LeaderlessReplica::key)
                 .collect_btree();
             timers.retain(|key, _| keys.contains(key));
             let any = !leaderless.is_empty();
+            let scanned_at = Instant::now();
+            let timeout = shared_timeout(timers.values(), scanned_at);
+            leaderless.retain(|replica| {
+                let timer = timers.get(&replica.key());
+                !timer.is_some_and(|timer| timer.is_electing(timeout, scanned_at))
+            });
             let mut was_withheld = false;
             if any && self.host.may_vote() {
                 // This pre-vote follows all earlier reports.
@@ -289,7 +296,7 @@ impl ElectionTask {
         }
     }
 
-    fn leaderless_replicas(
+    async fn leaderless_replicas(
         &self,
         peer_states: &PeerStates,
         silent: &BTreeSet<DiskId>,
@@ -297,20 +304,20 @@ impl ElectionTask {
         let me = self.host.disk();
         // A disk that no broker has any more counts as dead.
         let alive = |disk| disk == me || peer_states.contains_key(&disk) && !silent.contains(&disk);
-        let all = self.registry.all().into_iter();
-        let observed = all.map(|partition| {
+        let mut leaderless = Vec::new();
+        for partition in self.registry.all() {
+            consume_budget().await;
             let own = partition.outlook();
-            LeaderlessReplica { partition, own }
-        });
-        observed
-            .filter(|r| {
-                let lost = !r.own.leads && !r.own.leader.is_some_and(alive);
-                // A leader whose Raft group has stopped informs the others by its pre-vote request.
-                let ended = || r.partition.raft().failure().is_some();
-                let concerned = r.own.votes || r.partition.may_bootstrap() || ended();
-                (lost && concerned) || r.partition.misses_entries()
-            })
-            .collect()
+            let lost = !own.leads && !own.leader.is_some_and(alive);
+            // A leader whose Raft group has stopped informs the others by its pre-vote request.
+            let ended = || partition.raft().failure().is_some();
+            if lost && (own.votes || partition.may_bootstrap() || ended())
+                || partition.misses_entries()
+            {
+                leaderless.push(LeaderlessReplica { partition, own });
+            }
+        }
+        leaderless
     }
 
     /// Runs one pre-vote for these replicas, and starts the elections that are due. Returns whether a follower

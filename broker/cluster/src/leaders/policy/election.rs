@@ -14,6 +14,10 @@ const TURN: Duration = Duration::from_secs(2);
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_DOUBLINGS_MAX: u32 = 5;
 
+/// Concurrent elections wait for each other, so each one adds this to the time that all of them get, up to a limit.
+const TIME_PER_ELECTION: Duration = Duration::from_micros(500);
+const SHARED_TIMEOUT_MAX: Duration = Duration::from_secs(4);
+
 /// For this long, a new group is left to its preferred leader to bootstrap.
 const LATE_BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
 
@@ -167,6 +171,23 @@ pub struct ElectionTimer {
     not_before: Instant,
     /// Since when the better candidates could have campaigned.
     deferring_since: Instant,
+    /// When the last election was noticed.
+    election_began: Option<Instant>,
+}
+
+/// How long to leave an election alone, given the timers of all leaderless replicas. Otherwise thousands of elections
+/// would time out while they wait for the CPU, and their repetitions would delay the rest further.
+pub fn shared_timeout<'a>(
+    timers: impl Iterator<Item = &'a ElectionTimer>,
+    now: Instant,
+) -> Duration {
+    let running = timers.filter(|timer| timer.is_electing(SHARED_TIMEOUT_MAX, now));
+    let timeout = (TIME_PER_ELECTION * running.count() as u32).min(SHARED_TIMEOUT_MAX);
+    // A few elections are paced by their own timers alone.
+    match timeout > BACKOFF_MIN {
+        true => timeout,
+        false => Duration::ZERO,
+    }
 }
 
 impl ElectionTimer {
@@ -177,7 +198,14 @@ impl ElectionTimer {
             elections: 0,
             not_before: now,
             deferring_since: now,
+            election_began: None,
         }
+    }
+
+    /// Whether an election began less than `timeout` ago.
+    pub fn is_electing(&self, timeout: Duration, now: Instant) -> bool {
+        self.election_began
+            .is_some_and(|began| now - began < timeout)
     }
 
     /// Whether the replica starts an election after this pre-vote.
@@ -197,6 +225,7 @@ impl ElectionTimer {
             self.not_before = now + BACKOFF_MIN * (1 << self.elections.min(BACKOFF_DOUBLINGS_MAX));
             (self.term, self.deferring_since) = (term, self.not_before);
             self.elections += 1;
+            self.election_began = Some(now);
         }
     }
 
@@ -218,6 +247,24 @@ impl ElectionTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_timeout_of_elections_grows_with_the_number_that_are_running() {
+        let now = Instant::now();
+        let timeout = |running: usize, waiting: usize, at| {
+            let mut timers: Vec<_> = (0..running + waiting)
+                .map(|_| ElectionTimer::new(1, now))
+                .collect();
+            for timer in &mut timers[..running] {
+                assert!(timer.start_if_due(0, now));
+            }
+            shared_timeout(timers.iter(), at)
+        };
+        assert_eq!(timeout(500, 10_000, now), Duration::ZERO);
+        assert_eq!(timeout(4_000, 0, now), Duration::from_secs(2));
+        assert_eq!(timeout(50_000, 0, now), SHARED_TIMEOUT_MAX);
+        assert_eq!(timeout(50_000, 0, now + SHARED_TIMEOUT_MAX), Duration::ZERO);
+    }
 
     /// The position of the first of these voters of a group of three.
     fn position(candidates: &[Candidate]) -> Option<usize> {

@@ -38,7 +38,7 @@ const LATE_APPEND_DEADLINE: Duration = Duration::from_secs(30);
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The pauses between a new group's first vote requests to a replica that is not open yet.
-const FIRST_VOTE_BACKOFFS_MS: [u64; 6] = [2, 4, 8, 16, 50, 150];
+const FIRST_VOTE_BACKOFFS_MS: [u64; 4] = [3, 10, 40, 180];
 
 pub(in crate::raft) struct Peer {
     pub(super) link: ReplicaLink,
