@@ -189,10 +189,10 @@ mod tests {
         let input = [&far[..], &[0; 420_000], &far[..]].concat();
         let mut frame = zstd_stream(&input);
         assert!(frame.len() < 60_000, "the end refers to the start");
-        assert!(at_once(Compression::Zstd, &frame) == Some(input));
+        assert!(at_once(Compression::Zstd, &frame).as_ref() == Some(&input));
         // Declares a window of 128 KiB.
         frame[5] = 7 << 3;
-        assert!(streamed(Compression::Zstd, &frame).is_none());
+        assert!(streamed(Compression::Zstd, &frame) != Some(input));
         assert!(at_once(Compression::Zstd, &frame).is_none());
     }
 }

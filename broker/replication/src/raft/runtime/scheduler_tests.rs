@@ -130,7 +130,7 @@ fn load_on_few_groups_does_not_make_batches_wait() {
 
 /// The runtime is idle for some of the wake-ups, and falls asleep during others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_wakeup_from_another_thread_is_lost() {
+async fn another_thread_wakes_an_idle_runtime() {
     let scheduler = Scheduler::default();
     let (requests, mut incoming) = tokio::sync::mpsc::unbounded_channel();
     let (responses, returned) = std::sync::mpsc::channel();
