@@ -45,6 +45,7 @@ const CORE: Layers = &[
             "raft",
             "tasks",
             "tls",
+            "wakeups",
         ],
     ),
     ("partition", &["config", "metrics", "raft"]),
@@ -56,6 +57,7 @@ const CORE: Layers = &[
     ("metrics", &[]),
     ("tasks", &[]),
     ("text", &[]),
+    ("wakeups", &[]),
     ("watch", &[]),
 ];
 
