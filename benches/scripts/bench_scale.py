@@ -194,12 +194,11 @@ def populate(cluster: Cluster, partitions: int, per_topic: int) -> None:
 
 
 def busy_p99_ms(options: argparse.Namespace, cluster: Cluster) -> float:
-    cluster.create(["busy"], 1)
     logctl = Logctl(options.logctl, "--brokers", cluster.brokers[0].bootstrap, timeout=DEADLINE + options.seconds, environment=clean_environment())
     records = 500 * options.seconds
     result = json.loads(logctl.output("bench", "produce", "busy", "--rate", 500, "--records", records, "--duration", "1h", "--linger-ms", 0, "-o", "json"))
     assert result["records"] == records, f"not all records were acknowledged: {result}"
-    cluster.ends["busy", 0] = records
+    cluster.ends["busy", 0] += records
     cluster.write([("busy", 0)])
     return float(result["latency"]["p99_us"]) / 1000
 
@@ -237,7 +236,10 @@ def measure_partitions(options: argparse.Namespace, partitions: int) -> Iterator
         cluster.wait_in_sync()
         cluster.wait_idle()
         yield Figure("Anonymous memory of a broker, MiB", statistics.mean(broker.memory_mb() for broker in cluster.brokers))
-        yield Figure("A busy partition's p99, ms", busy_p99_ms(options, cluster), CONSTANT)
+        cluster.create(["busy"], 1)
+        yield Figure("A busy partition's p99 while all the new segments are written back, ms", busy_p99_ms(options, cluster), CONSTANT)
+        os.sync()
+        yield Figure("A busy partition's p99 after that, ms", busy_p99_ms(options, cluster), CONSTANT)
         seconds = []
         for number in range(EXTRA_TOPICS):
             time.sleep(0.05)
@@ -251,6 +253,8 @@ def measure_partitions(options: argparse.Namespace, partitions: int) -> Iterator
             yield replace(figures[0], value=statistics.median(figure.value for figure in figures))
         stopped = cluster.brokers.pop()
         yield Figure("Stop of one broker by SIGTERM, s", timed(stopped.stop), LINEAR)
+        # The transfer has a time limit, which would hide its growth.
+        assert stopped.stop() == 0 and "leadership transfer timed out" not in stopped.log_text(), "the broker stopped as a leader"
         cluster.write(cluster.ends)
 
 
@@ -321,6 +325,7 @@ def measure_isr(options: argparse.Namespace, partitions: int) -> Iterator[Figure
         assert min(seconds) > LAG_TIME_MAX_SECONDS - 1, f"the follower left an ISR after {min(seconds):.1f} s, so its lag was not the cause"
         yield Figure("A lagging follower leaves the ISR, mean s", statistics.mean(seconds), CONSTANT)
         yield Figure("A lagging follower leaves the ISR, longest s", max(seconds), CONSTANT)
+        yield Figure("The mean's part beyond the allowed lag, s", statistics.mean(seconds) - LAG_TIME_MAX_SECONDS, None)
 
 
 def fill(cluster: Cluster, size_bytes: float) -> None:
