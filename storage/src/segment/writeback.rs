@@ -14,7 +14,7 @@ impl SegmentFile {
     }
 
     /// Starts to write back a piece of such a part, with the short ranges before it, if the file is open. A checkpoint would
-    /// write them all at once, and whoever syncs meanwhile would wait behind them. Calls `admit` with the size first.
+    /// write them all at once, and the next WAL flush would wait behind them. Calls `admit` with the size first.
     pub fn write_back(&self, piece: &Range<u64>, admit: impl FnOnce(u64)) -> io::Result<()> {
         let range = match self.begun_bytes.load(Ordering::Relaxed) {
             // A later extent has moved the position, but has flushed only its own range.

@@ -15,7 +15,7 @@ pub enum TopicScope {
 impl TopicScope {
     /// The topics that were created, changed or deleted. A change that may concern any replica selects all.
     pub fn changed(before: &ClusterState, after: &ClusterState) -> Self {
-        // Every field is named, so that whoever adds one has to decide whether replicas depend on it.
+        // The pattern is exhaustive, so a new field does not compile until it is classified here.
         let ClusterState {
             topics,
             brokers,
