@@ -6,7 +6,8 @@ use anyhow::Result;
 
 #[derive(Clone, Copy)]
 pub struct Counters {
-    reports: u64,
+    /// `None` if the machine hides its interrupt counters.
+    reports: Option<u64>,
     times: MachineTimes,
 }
 
@@ -15,6 +16,8 @@ pub struct Counters {
 pub struct Interference {
     /// virtio-balloon's free page reports. The host can stop the disk while it reclaims those pages.
     pub free_page_reports: u64,
+    /// The reports could not be counted, so nothing shows whether there were any.
+    pub are_reports_hidden: bool,
     pub steal_share: f64,
 }
 
@@ -26,7 +29,7 @@ impl Interference {
 
 impl Counters {
     pub fn read() -> Result<Self> {
-        // Some container runtimes hide this file.
+        // Some container runtimes remove this file, or replace it with an empty one.
         let interrupts = std::fs::read_to_string("/proc/interrupts").unwrap_or_default();
         Ok(Self {
             reports: free_page_reports(&interrupts),
@@ -35,23 +38,25 @@ impl Counters {
     }
 
     pub fn since(&self, before: &Self) -> Interference {
+        let reports = self.reports.zip(before.reports);
         Interference {
-            free_page_reports: self.reports.saturating_sub(before.reports),
+            free_page_reports: reports.map_or(0, |(now, before)| now.saturating_sub(before)),
+            are_reports_hidden: reports.is_none(),
             steal_share: self.times.steal_share_since(&before.times).unwrap_or(0.0),
         }
     }
 }
 
 /// A line has the interrupt's number, a count for each CPU, the controller and the name.
-fn free_page_reports(interrupts: &str) -> u64 {
-    let lines = interrupts.lines();
-    lines
+fn free_page_reports(interrupts: &str) -> Option<u64> {
+    let counts = interrupts
+        .lines()
         .filter(|line| line.trim_end().ends_with("reporting_vq"))
         .flat_map(|line| {
             let columns = line.split_whitespace().skip(1);
             columns.map_while(|count| count.parse::<u64>().ok())
-        })
-        .sum()
+        });
+    (!interrupts.is_empty()).then(|| counts.sum())
 }
 
 #[cfg(test)]
@@ -61,7 +66,8 @@ mod tests {
         let interrupts = "     CPU0   CPU1\n\
              31:      0  12807  PCI-MSIX-0000:00:01.0  3-edge  virtio0-stats\n\
              32:  16660      5  GICv3  79 Edge  virtio0-reporting_vq\n";
-        assert_eq!(super::free_page_reports(interrupts), 16_665);
-        assert_eq!(super::free_page_reports(""), 0);
+        assert_eq!(super::free_page_reports(interrupts), Some(16_665));
+        assert_eq!(super::free_page_reports("     CPU0\n"), Some(0));
+        assert_eq!(super::free_page_reports(""), None);
     }
 }

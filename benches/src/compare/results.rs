@@ -81,7 +81,7 @@ pub struct LoadStats {
     pub deleted_records: Option<i64>,
     /// When a stream's first second began, to find its pauses in the brokers' logs.
     pub started_at: Option<String>,
-    /// How many seconds with due records are marked, because the machine paused.
+    /// How many seconds with due records are marked, because the machine paused. `None` if its counters are hidden.
     pub marked_seconds: Option<usize>,
     /// `end_to_end_latency` without the records that were due in a marked second.
     pub unmarked_latency: Option<Latency>,

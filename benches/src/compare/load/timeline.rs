@@ -72,6 +72,8 @@ struct Timeline {
     /// The latencies of the undecided seconds.
     undecided: BTreeMap<usize, LatencyHistogram>,
     unmarked: LatencyHistogram,
+    /// A second without a mark may have had a pause too.
+    are_marks_incomplete: bool,
 }
 
 impl Timeline {
@@ -89,6 +91,7 @@ impl Timeline {
 
     /// Takes what the counters showed for `interval`, which begins where the previous one ended.
     fn sample(&mut self, interval: Range<Duration>, interference: Interference) {
+        self.are_marks_incomplete |= interference.are_reports_hidden;
         let second = self.second(index_of(interval.end));
         second.free_page_reports += interference.free_page_reports;
         second.peak_steal_share = second.peak_steal_share.max(interference.steal_share);
@@ -114,7 +117,7 @@ impl Timeline {
     fn finish(mut self, stats: &mut LoadStats) {
         self.decide_before(self.seconds.len());
         while self.seconds.pop_if(|second| second.records == 0).is_some() {}
-        if stats.end_to_end_latency.is_some() {
+        if stats.end_to_end_latency.is_some() && !self.are_marks_incomplete {
             let marked = self.seconds.iter().filter(|s| s.marked && s.has_latency());
             stats.marked_seconds = Some(marked.count());
             stats.unmarked_latency = self.unmarked.summary();
@@ -140,6 +143,7 @@ mod tests {
 
     const REPORT: Interference = Interference {
         free_page_reports: 2,
+        are_reports_hidden: false,
         steal_share: 0.0,
     };
 
@@ -189,11 +193,22 @@ mod tests {
     #[test]
     fn only_heavy_steal_marks_a_second() {
         let steal = |steal_share| Interference {
-            free_page_reports: 0,
             steal_share,
+            ..Interference::default()
         };
         assert_eq!(marks(1_500, steal(0.2)), [false; 3]);
         assert_eq!(marks(1_500, steal(0.5)), [false, true, false]);
+    }
+
+    #[test]
+    fn hidden_counters_give_no_figures_for_unmarked_seconds() {
+        let hidden = Interference {
+            are_reports_hidden: true,
+            ..Interference::default()
+        };
+        let stats = run(1_500, hidden, &[(2_500, 1)]);
+        assert_eq!(stats.marked_seconds, None);
+        assert!(stats.unmarked_latency.is_none());
     }
 
     #[test]
