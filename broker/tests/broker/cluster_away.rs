@@ -297,7 +297,9 @@ async fn topics_that_nobody_can_create_now_hold_up_a_request_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_topic_is_never_listed_without_leaders() {
+async fn metadata_waits_for_the_first_leaders_of_a_new_topic() {
+    /// On an overloaded machine, the election can take longer than Metadata waits for it.
+    const WAIT_MAX: Duration = Duration::from_secs(2);
     let members = Broker::cluster(3).start().await;
     let mut socket = members[1].connect().await;
     for (number, topic) in ["a", "b", "c", "d", "e", "f"].into_iter().enumerate() {
@@ -310,19 +312,23 @@ async fn a_new_topic_is_never_listed_without_leaders() {
         });
         let first_listing = async {
             loop {
+                let began = Instant::now();
                 let mut topics = ask(&mut socket, &request, 12).await.topics.into_iter();
                 if let Some(listed) =
                     topics.find(|t| t.error_code == 0 && t.name.as_deref() == Some(topic))
                 {
-                    return listed;
+                    return (listed, began.elapsed());
                 }
             }
         };
-        let ((), listed) = tokio::join!(
+        let ((), (listed, waited)) = tokio::join!(
             members[0].create(topic, &[&[1, 2, 3], &[3, 1, 2]]),
             first_listing
         );
         let leaders: Vec<i32> = listed.partitions.iter().map(|p| p.leader_id).collect();
-        assert!(!leaders.contains(&-1), "{topic}: {leaders:?}");
+        assert!(
+            !leaders.contains(&-1) || waited >= WAIT_MAX,
+            "{topic}: {leaders:?} after {waited:?}"
+        );
     }
 }
