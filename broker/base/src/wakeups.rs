@@ -5,10 +5,63 @@
 //! all its futures, so after each request that arrives alone.
 
 use futures_util::task::AtomicWaker;
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::task::{Context, Poll, Wake, Waker};
+
+thread_local! {
+    /// Present while this thread is in [`hold_pair`], until a third task is woken.
+    static HELD: RefCell<Option<HeldWakers>> = const { RefCell::new(None) };
+}
+
+/// Up to two wakers, in the order of their wake-ups. Dropping it wakes those that were not taken out.
+#[derive(Default)]
+pub struct HeldWakers {
+    pub first: Option<Waker>,
+    pub second: Option<Waker>,
+}
+
+impl Drop for HeldWakers {
+    fn drop(&mut self) {
+        let wakers = [self.first.take(), self.second.take()];
+        wakers.into_iter().flatten().for_each(Waker::wake);
+    }
+}
+
+/// Runs `work`, and holds back the tasks that it wakes through a [`WakerProxy`], so that the caller can wake one after the other. Three
+/// tasks or more are worth another worker, and are woken at once.
+pub fn hold_pair(work: impl FnOnce()) -> HeldWakers {
+    /// Wakes the held tasks if `work` panics.
+    struct Release;
+    impl Drop for Release {
+        fn drop(&mut self) {
+            drop(HELD.take());
+        }
+    }
+    let _release = Release;
+    drop(HELD.replace(Some(HeldWakers::default())));
+    work();
+    HELD.take().unwrap_or_default()
+}
+
+/// Wakes a task, unless this thread is in [`hold_pair`].
+fn wake(task: Waker) {
+    let mut task = Some(task);
+    let released = HELD.try_with(|held| {
+        let mut held = held.borrow_mut();
+        match held.as_mut()? {
+            pair if pair.first.is_none() => pair.first = task.take(),
+            pair if pair.second.is_none() => pair.second = task.take(),
+            _ => return held.take(),
+        }
+        None
+    });
+    // A waker may call this function, so the cell is no longer borrowed.
+    drop(released);
+    task.into_iter().for_each(Waker::wake);
+}
 
 /// Stands between one task and what it polls. Clones share the task.
 #[derive(Clone)]
@@ -32,8 +85,10 @@ impl Wake for ProxyState {
     fn wake_by_ref(self: &Arc<Self>) {
         self.wakeups.fetch_add(1, SeqCst);
         // Otherwise `poll` sees the count after it has cleared the flag.
-        if !self.is_polling.load(SeqCst) {
-            self.task.wake();
+        if !self.is_polling.load(SeqCst)
+            && let Some(task) = self.task.take()
+        {
+            wake(task);
         }
     }
 }
@@ -104,6 +159,32 @@ mod tests {
         assert_eq!(task.wakeups(), 1);
         let next = proxy.poll(cx, |cx| futures.poll_next_unpin(cx));
         assert_eq!(next, Poll::Ready(Some(Ok(7))));
+    }
+
+    #[test]
+    fn two_tasks_are_held_back_and_a_third_releases_them() {
+        for (count, is_held) in [(1, true), (2, true), (3, false), (4, false)] {
+            let tasks = Vec::from_iter((0..count).map(|_| WakerProxy::default()));
+            let woken = || tasks.iter().map(WakerProxy::wakeups).sum::<u64>();
+            let held = hold_pair(|| tasks.iter().for_each(|task| wake(task.waker().clone())));
+            assert_eq!(woken(), if is_held { 0 } else { count }, "{count} tasks");
+            drop(held);
+            assert_eq!(woken(), count);
+        }
+    }
+
+    #[test]
+    fn a_panic_wakes_the_held_task_and_holds_no_later_one() {
+        let task = WakerProxy::default();
+        let work = || {
+            wake(task.waker().clone());
+            panic!("expected");
+        };
+        let hold = std::panic::AssertUnwindSafe(|| drop(hold_pair(work)));
+        assert!(std::panic::catch_unwind(hold).is_err());
+        assert_eq!(task.wakeups(), 1);
+        wake(task.waker().clone());
+        assert_eq!(task.wakeups(), 2);
     }
 
     #[test]

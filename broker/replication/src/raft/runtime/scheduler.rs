@@ -292,7 +292,13 @@ impl WorkerPool {
         loop {
             let begun = Instant::now();
             // tokio's budget is meant for one task; a turn has a limit of its own.
-            tokio::task::coop::unconstrained(async { self.0.run_turn(&mut buffers) }).await;
+            let turn = async {
+                match self.0.idle_waker.get() {
+                    Some(waker) => waker.run_sparing_workers(|| self.0.run_turn(&mut buffers)),
+                    None => self.0.run_turn(&mut buffers),
+                }
+            };
+            tokio::task::coop::unconstrained(turn).await;
             let ended = Instant::now();
             metrics::add_busy_time(metrics::Worker::Raft, ended - begun);
             if let Some(is_busy) = self.0.load.lock().add_turn(begun, ended, workers) {

@@ -151,3 +151,35 @@ async fn another_thread_wakes_an_idle_runtime() {
     committer.join().unwrap();
     assert!(scheduler.shared.idle_waker.get().is_some());
 }
+
+/// As a commit wakes a producer's and a consumer's connection. The pauses let the workers park.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_connections_that_a_turn_wakes_run() {
+    let scheduler = Scheduler::default();
+    let (responses, returned) = std::sync::mpsc::channel();
+    let connections = [(); 2].map(|()| {
+        let (sender, mut commits) = tokio::sync::mpsc::unbounded_channel::<u64>();
+        let (responses, proxy) = (responses.clone(), logd_base::wakeups::WakerProxy::default());
+        tokio::spawn(async move {
+            while let Some(n) = poll_fn(|cx| proxy.poll(cx, |cx| commits.poll_recv(cx))).await {
+                responses.send(n).unwrap();
+            }
+        });
+        sender
+    });
+    let (flushes, mut flushed) = tokio::sync::mpsc::unbounded_channel();
+    scheduler.spawn(async move {
+        while let Some(n) = flushed.recv().await {
+            connections.iter().for_each(|c| c.send(n).unwrap());
+        }
+    });
+    let committer = std::thread::spawn(move || {
+        for n in 0..2_000u64 {
+            std::thread::sleep(Duration::from_micros(n % 50 * 4));
+            flushes.send(n).unwrap();
+            let next = || returned.recv_timeout(Duration::from_secs(60));
+            assert_eq!([next(), next()], [Ok(n); 2]);
+        }
+    });
+    committer.join().unwrap();
+}
