@@ -1,6 +1,9 @@
 //! Addresses of brokers: how they are dialled, and why nobody answers.
 
+use super::executor::PeerExecutor;
 use crate::config::address::{join_host_port, split_host_port};
+use hyper::server::conn::http2;
+use hyper_util::rt::TokioTimer;
 use std::time::Duration;
 use tonic::transport::Endpoint;
 
@@ -43,6 +46,7 @@ pub(super) fn endpoint(address: &str) -> Result<Endpoint, RpcError> {
     let uri = format!("http://{}", join_host_port(host, port));
     let endpoint = Endpoint::from_shared(uri).map_err(|_| invalid())?;
     Ok(endpoint
+        .executor(PeerExecutor)
         .connect_timeout(CONNECT_DEADLINE)
         .http2_keep_alive_interval(PING_AFTER_SILENCE)
         .keep_alive_timeout(PING_TIMEOUT)
@@ -54,12 +58,17 @@ pub(super) fn endpoint(address: &str) -> Result<Endpoint, RpcError> {
 /// A batch of the default maximum size arrives in one frame, and is not copied to be reassembled.
 const FRAME_BYTES_MAX: u32 = (1 << 20) + (16 << 10);
 
-pub(super) fn windows(server: tonic::transport::Server) -> tonic::transport::Server {
+/// The settings of an accepted connection. tonic's own server takes no executor.
+pub(super) fn http2_server() -> http2::Builder<PeerExecutor> {
+    let mut server = http2::Builder::new(PeerExecutor);
     server
-        .tcp_nodelay(true)
+        .timer(TokioTimer::new())
+        // The console and `logctl` make any number of calls on one connection.
+        .max_concurrent_streams(None)
         .max_frame_size(FRAME_BYTES_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    server
 }
 
 /// Why nobody answers at an address, from the error's first cause.

@@ -21,7 +21,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Sleep;
-use tonic::transport::server::Connected;
 
 /// Who is at the other end of a call. Found in its extensions.
 #[derive(Debug, Clone)]
@@ -94,6 +93,10 @@ impl Arrived {
         }
     }
 
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
     /// Also ends the connection when the sender of `listening` is dropped.
     fn closed_with(mut self, mut listening: watch::Receiver<()>) -> Self {
         let unwanted = self.unwanted;
@@ -105,14 +108,6 @@ impl Arrived {
         };
         self.unwanted = Box::pin(closed.fuse());
         self
-    }
-}
-
-impl Connected for Arrived {
-    type ConnectInfo = Caller;
-
-    fn connect_info(&self) -> Caller {
-        self.caller.clone()
     }
 }
 
@@ -172,14 +167,14 @@ impl AsyncWrite for Arrived {
 
 /// Accepts until the stream is dropped. `most`: connections at once.
 ///
-/// Dropping the stream also ends its connections. tonic serves them on detached tasks, which would go on
+/// Dropping the stream also ends its connections. They are served on detached tasks, which would go on
 /// answering pings, so that peers would take a stopped broker for a live leader.
 pub(super) fn incoming(
     socket: TcpListener,
     security: Option<Security>,
     mode: watch::Receiver<TlsMode>,
     most: usize,
-) -> impl Values<Item = io::Result<Arrived>> {
+) -> impl Values<Item = Arrived> {
     let places = Arc::new(Semaphore::new(most));
     let mut arrived = tls::accept(socket, "rpc", move |socket, peer| {
         let (security, mode, places) = (security.clone(), mode.clone(), places.clone());
@@ -190,7 +185,7 @@ pub(super) fn incoming(
         }
     });
     let listening = watch::Sender::new(());
-    let accept = move |connection: Arrived| Ok(connection.closed_with(listening.subscribe()));
+    let accept = move |connection: Arrived| connection.closed_with(listening.subscribe());
     poll_fn(move |cx| arrived.poll_recv(cx).map(|next| next.map(&accept)))
 }
 
@@ -256,7 +251,7 @@ mod tests {
         for (said, goes) in [(PREFACE_BYTES - 1, true), (PREFACE_BYTES, false)] {
             let mut client = TcpStream::connect(address).await.unwrap();
             client.write_all(&vec![b'x'; said]).await.unwrap();
-            let mut here = arrived.next().await.unwrap().unwrap();
+            let mut here = arrived.next().await.unwrap();
             here.read_exact(&mut vec![0; said]).await.unwrap();
             // No sooner: a clock that nobody waits for runs ahead of bytes that are on their way.
             tokio::time::pause();
@@ -274,7 +269,7 @@ mod tests {
         let mut arrived = Box::pin(incoming(socket, None, watch::channel(TlsMode::Off).1, 1));
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(&[b'x'; PREFACE_BYTES]).await.unwrap();
-        let mut here = arrived.next().await.unwrap().unwrap();
+        let mut here = arrived.next().await.unwrap();
         drop(arrived);
         let read = here.read(&mut [0]).await.map_err(|error| error.kind());
         assert_eq!(read, Err(io::ErrorKind::ConnectionAborted));
@@ -286,13 +281,13 @@ mod tests {
         let address = socket.local_addr().unwrap();
         let mut arrived = Box::pin(incoming(socket, None, watch::channel(TlsMode::Off).1, 1));
         let _first = TcpStream::connect(address).await.unwrap();
-        let here = arrived.next().await.unwrap().unwrap();
+        let here = arrived.next().await.unwrap();
         let mut second = TcpStream::connect(address).await.unwrap();
         let mut next = [0];
         let ended = tokio::time::timeout(PREFACE_DEADLINE, second.read(&mut next)).await;
         assert_eq!(ended.expect("closed").unwrap(), 0);
         drop(here);
         let _third = TcpStream::connect(address).await.unwrap();
-        assert!(arrived.next().await.unwrap().is_ok());
+        assert!(arrived.next().await.is_some());
     }
 }

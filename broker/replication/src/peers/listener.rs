@@ -3,11 +3,17 @@
 use super::PeerServerContext;
 use super::body::Receiving;
 use super::connector::Security;
-use super::endpoint::{MESSAGE_BYTES_MAX, windows};
+use super::endpoint::{MESSAGE_BYTES_MAX, http2_server};
+use super::executor::PeerExecutor;
 use super::incoming::incoming;
 use super::server::BrokerService;
 use crate::config::start::TlsMode;
+use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::rt::Executor;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
 use logd_proto::rpc::peer::broker_server::BrokerServer;
 use std::future::Future;
 use std::io;
@@ -16,7 +22,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tonic::service::Routes;
-use tonic::transport::Server;
+use tower::ServiceExt;
+use tracing::debug;
 
 /// Connections at once: each other broker has two or three, and operators are few.
 const CONNECTIONS_MAX: usize = 2_048;
@@ -91,11 +98,35 @@ impl RpcListener {
         let service = BrokerServer::new(BrokerService::new(context))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let mut server = windows(Server::builder())
-            .http2_keepalive_interval(Some(PING_EVERY))
-            .http2_keepalive_timeout(Some(PING_DEADLINE));
-        let server = server.add_routes(others.add_service(Receiving(service)));
+        let routes = others.add_service(Receiving(service)).prepare();
+        let mut server = http2_server();
+        server
+            .keep_alive_interval(PING_EVERY)
+            .keep_alive_timeout(PING_DEADLINE);
         let incoming = incoming(self.socket, self.security, self.mode, CONNECTIONS_MAX);
-        Box::pin(server.serve_with_incoming(incoming))
+        let serving = incoming.for_each(move |connection| {
+            let caller = connection.caller().clone();
+            let peer = caller.peer;
+            let service = ServiceExt::<hyper::Request<tonic::body::Body>>::map_request(
+                routes.clone(),
+                move |mut request: hyper::Request<Incoming>| {
+                    // The services authorize each call by it.
+                    request.extensions_mut().insert(caller.clone());
+                    request.map(tonic::body::Body::new)
+                },
+            );
+            let served = server
+                .serve_connection(TokioIo::new(connection), TowerToHyperService::new(service));
+            PeerExecutor.execute(async move {
+                if let Err(error) = served.await {
+                    debug!(%peer, %error, "a connection to the inter-broker port failed");
+                }
+            });
+            std::future::ready(())
+        });
+        Box::pin(async move {
+            serving.await;
+            Ok(())
+        })
     }
 }

@@ -11,6 +11,7 @@ mod call;
 mod compatibility;
 mod connector;
 mod endpoint;
+mod executor;
 mod failure_detector;
 mod incoming;
 mod link;
