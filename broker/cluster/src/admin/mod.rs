@@ -6,6 +6,7 @@
 pub(super) mod access;
 pub(super) mod add_partitions;
 pub(super) mod brokers;
+mod creation_window;
 pub(super) mod group_settings;
 pub(super) mod reassignments;
 pub(super) mod replication_factor;

@@ -5,6 +5,7 @@
 //! random.
 //! Not here: where replicas go if the client does not say (`placement`).
 
+use super::creation_window::CreationWindow;
 use super::topic_configs::tell_unused;
 use crate::command_error::CommandError;
 use crate::leaders::table::LeaderTable;
@@ -399,9 +400,17 @@ impl TopicAdmin {
                 .filter(|t| !names.insert(t.name.clone()))
                 .map(|t| t.name.clone())
                 .collect();
-            let mut answers = Vec::with_capacity(topics.len());
+            let mut answers: Vec<Result<_, _>> = Vec::with_capacity(topics.len());
             let mut budget = PARTITIONS_PER_REQUEST_MAX;
+            let mut window = CreationWindow::new(deadline);
             for topic in topics {
+                if let Some(Ok(CreatedTopic { id, partitions, .. })) = answers.last()
+                    && !validate_only
+                {
+                    let serving =
+                        |id, count| async move { self.partitions_serve(&id, 0..count).await };
+                    window.add(*id, *partitions, serving).await;
+                }
                 answers.push(if twice.contains(&topic.name) {
                     Err(CreateTopicError::InvalidRequest(format!(
                         "Topic '{}' is named twice in the request.",
@@ -413,7 +422,8 @@ impl TopicAdmin {
                 });
             }
             if !validate_only {
-                self.wait_until_serving(&mut answers, deadline).await;
+                self.wait_until_serving(&mut answers, window.time_left())
+                    .await;
             }
             answers
         })
