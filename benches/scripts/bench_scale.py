@@ -231,8 +231,15 @@ def restart_round(cluster: Cluster, victim: Logd) -> list[Figure]:
 
 
 def measure_partitions(options: argparse.Namespace, partitions: int) -> Iterator[Figure]:
+    def create(cluster: Cluster) -> float:
+        return timed(lambda: populate(cluster, partitions, options.per_topic))
+
+    creations = []
+    for _ in range(options.rounds - 1):
+        with started(options, REPLICAS) as cluster:
+            creations.append(create(cluster))
     with started(options, REPLICAS) as cluster:
-        yield Figure("Create them and write to each, s", timed(lambda: populate(cluster, partitions, options.per_topic)), LINEAR)
+        yield Figure("Create them and write to each, s", statistics.median([*creations, create(cluster)]), LINEAR)
         cluster.wait_in_sync()
         cluster.wait_idle()
         yield Figure("Anonymous memory of a broker, MiB", statistics.mean(broker.memory_mb() for broker in cluster.brokers))
@@ -402,7 +409,7 @@ def main() -> None:
     parser.add_argument("--per-topic", type=int, default=100, metavar="N", help="the partitions of each topic")
     parser.add_argument("--gigabytes", nargs=2, type=float, default=[4, 40], metavar="GB", help="the two amounts of data")
     parser.add_argument("--seconds", type=int, default=SCAN_SECONDS, help="how long the busy partition is measured")
-    parser.add_argument("--rounds", type=int, choices=range(1, ROUNDS + 1), default=ROUNDS, help="failovers and restarts, of which the median counts")
+    parser.add_argument("--rounds", type=int, choices=range(1, ROUNDS + 1), default=ROUNDS, help="creations, failovers and restarts, of which the median counts")
     options = driver.parse(parser)
     results = []
     for name in options.sections:
