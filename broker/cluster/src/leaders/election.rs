@@ -14,8 +14,7 @@
 //! its own timers.
 
 use super::policy::election::{
-    ElectionTimer, Electorate, PreVoteRound, ScanSchedule, election_intervened, highest_term,
-    shared_timeout,
+    ElectionTimer, Electorate, PreVoteRound, election_intervened, highest_term, shared_timeout,
 };
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, join, join_all};
@@ -219,18 +218,12 @@ impl ElectionTask {
         let permits = Arc::new(Semaphore::new(CONCURRENT_ELECTIONS_MAX));
         let (detector, mut silence) = (self.host.detector(), SilentPeers::default());
         let (mut peers_changed, mut is_repetition) = (false, false);
-        let (mut scans, mut keys) = (ScanSchedule::default(), BTreeSet::new());
         loop {
             let now = peer_states.borrow_and_update().clone();
             self.note_restarts(&now, &mut starts);
             let silent = silence.update(&now, detector);
-            let scans_all = scans.begin(self.registry.len(), keys.len(), Instant::now());
-            let replicas = match scans_all {
-                true => self.registry.all(),
-                false => self.replicas_of(&keys),
-            };
-            let mut leaderless = self.leaderless_among(replicas, &now, &silent).await;
-            keys = leaderless
+            let mut leaderless = self.leaderless_replicas(&now, &silent).await;
+            let keys: BTreeSet<_> = leaderless
                 .iter()
                 .map(LeaderlessReplica::key)
                 .collect_btree();
@@ -244,10 +237,8 @@ impl ElectionTask {
             });
             let mut was_withheld = false;
             if any && self.host.may_vote() {
-                if scans_all {
-                    // This pre-vote follows all earlier reports.
-                    self.host.leaderless_reported().notified().now_or_never();
-                }
+                // This pre-vote follows all earlier reports.
+                self.host.leaderless_reported().notified().now_or_never();
                 for part in leaderless.chunks(GROUPS_PER_REQUEST_MAX) {
                     was_withheld |= self.run_pre_vote(part, &now, &mut timers, &permits).await;
                 }
@@ -261,7 +252,7 @@ impl ElectionTask {
                 }
             };
             // A returning peer of an older build may depose leaders just after it reconnects.
-            let interval = if any || !scans_all || std::mem::take(&mut peers_changed) {
+            let interval = if any || std::mem::take(&mut peers_changed) {
                 RETRY_INTERVAL
             } else {
                 self.registry.pause(SCAN_INTERVAL).min(SCAN_INTERVAL_MAX)
@@ -279,7 +270,7 @@ impl ElectionTask {
                 () = silence_changed, if !now.is_empty() => peers_changed = true,
                 () = self.host.leaderless_reported().notified(), if may_repeat => is_repetition = true,
                 () = reported, if !any => {}
-                () = tokio::time::sleep(interval) => scans.note_retry(),
+                () = tokio::time::sleep(interval) => {}
             }
         }
     }
@@ -305,14 +296,8 @@ impl ElectionTask {
         }
     }
 
-    fn replicas_of(&self, keys: &BTreeSet<(Uuid, i32)>) -> Vec<Arc<Partition>> {
-        let replica = |(topic, index): &(Uuid, i32)| self.registry.get(topic, *index);
-        keys.iter().filter_map(replica).collect()
-    }
-
-    async fn leaderless_among(
+    async fn leaderless_replicas(
         &self,
-        replicas: Vec<Arc<Partition>>,
         peer_states: &PeerStates,
         silent: &BTreeSet<DiskId>,
     ) -> Vec<LeaderlessReplica> {
@@ -320,8 +305,13 @@ impl ElectionTask {
         // A disk that no broker has any more counts as dead.
         let alive = |disk| disk == me || peer_states.contains_key(&disk) && !silent.contains(&disk);
         let mut leaderless = Vec::new();
-        for partition in replicas {
+        for partition in self.registry.all() {
             consume_budget().await;
+            // Most replicas follow a live leader, which is much cheaper to look up than their outlook.
+            let leader = partition.raft().role().leader;
+            if leader.is_some_and(|disk| disk != me && alive(disk)) && !partition.misses_entries() {
+                continue;
+            }
             let own = partition.outlook();
             let lost = !own.leads && !own.leader.is_some_and(alive);
             // A leader whose Raft group has stopped informs the others by its pre-vote request.

@@ -21,34 +21,6 @@ const SHARED_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// For this long, a new group is left to its preferred leader to bootstrap.
 const LATE_BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
 
-/// While some replicas are leaderless, the pause between scans of all replicas, for each one. A scan takes a thirtieth of it.
-const SCAN_PAUSE_PER_REPLICA: Duration = Duration::from_micros(100);
-
-/// Decides whether a round of elections examines all replicas, or only those that the previous round found leaderless.
-#[derive(Debug, Default)]
-pub struct ScanSchedule {
-    scanned_all_at: Option<Instant>,
-    is_retry: bool,
-}
-
-impl ScanSchedule {
-    /// Only a timer starts the next round: no peer has changed its state or reported anything.
-    pub fn note_retry(&mut self) {
-        self.is_retry = true;
-    }
-
-    /// Whether the round that begins examines all `replicas`. The previous one found `leaderless` of them.
-    pub fn begin(&mut self, replicas: usize, leaderless: usize, now: Instant) -> bool {
-        let pause = SCAN_PAUSE_PER_REPLICA * replicas as u32;
-        let is_recent = self.scanned_all_at.is_some_and(|at| now - at < pause);
-        let scans_all = !(std::mem::take(&mut self.is_retry) && is_recent && leaderless > 0);
-        if scans_all {
-            self.scanned_all_at = Some(now);
-        }
-        scans_all
-    }
-}
-
 /// Whose votes a replica needs.
 #[derive(Debug)]
 pub enum Electorate {
@@ -292,25 +264,6 @@ mod tests {
         assert_eq!(timeout(4_000, 0, now), Duration::from_secs(2));
         assert_eq!(timeout(50_000, 0, now), SHARED_TIMEOUT_MAX);
         assert_eq!(timeout(50_000, 0, now + SHARED_TIMEOUT_MAX), Duration::ZERO);
-    }
-
-    #[test]
-    fn only_retries_among_thousands_of_replicas_skip_those_that_had_leaders() {
-        let scans_all = |replicas, leaderless, is_retry: bool| {
-            let (mut scans, start) = (ScanSchedule::default(), Instant::now());
-            [0, 1, 2, 3, 4, 5].map(|round| {
-                let now = start + Duration::from_millis(300) * round;
-                let scans_all = scans.begin(replicas, leaderless, now);
-                if is_retry {
-                    scans.note_retry();
-                }
-                u8::from(scans_all)
-            })
-        };
-        assert_eq!(scans_all(10_000, 1, true), [1, 0, 0, 0, 1, 0]);
-        assert_eq!(scans_all(3_000, 1, true), [1; 6]);
-        assert_eq!(scans_all(10_000, 0, true), [1; 6]);
-        assert_eq!(scans_all(10_000, 1, false), [1; 6]);
     }
 
     /// The position of the first of these voters of a group of three.
