@@ -13,6 +13,12 @@ const ELECTING_PARTITIONS_MAX: i32 = 500;
 /// A topic that takes longer probably lacks brokers. The request then waits for no other.
 const TOPIC_WAIT_MAX: Duration = Duration::from_secs(3);
 
+/// All waits together take at most this long, and at most half of the request's timeout.
+const REQUEST_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// With a shorter timeout, a wait in vain could make the request time out.
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(15);
+
 pub(super) struct CreationWindow {
     /// Topics with their numbers of partitions, oldest first.
     electing: VecDeque<(Uuid, i32)>,
@@ -27,12 +33,12 @@ impl CreationWindow {
             electing: VecDeque::new(),
             request_timeout,
             waited: Duration::ZERO,
-            has_given_up: false,
+            has_given_up: request_timeout < REQUEST_TIMEOUT_MIN,
         }
     }
 
     /// Notes a created topic, and waits until the next may follow. `serving` resolves when all partitions of a topic have
-    /// leaders. All waits together take at most half of the request's timeout.
+    /// leaders.
     pub async fn add<F: Future>(
         &mut self,
         topic: Uuid,
@@ -44,10 +50,8 @@ impl CreationWindow {
             && self.electing.iter().map(|(_, count)| count).sum::<i32>() > ELECTING_PARTITIONS_MAX
             && let Some((oldest, count)) = self.electing.pop_front()
         {
-            let (began, left) = (
-                Instant::now(),
-                (self.request_timeout / 2).saturating_sub(self.waited),
-            );
+            let limit = REQUEST_WAIT_MAX.min(self.request_timeout / 2);
+            let (began, left) = (Instant::now(), limit.saturating_sub(self.waited));
             let wait = timeout(left.min(TOPIC_WAIT_MAX), serving(oldest, count));
             self.has_given_up = wait.await.is_err();
             self.waited += began.elapsed();
@@ -87,7 +91,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn neither_a_topic_without_leaders_nor_a_short_timeout_holds_up_the_rest() {
         assert_eq!(waited(100, 1_000, 60).await, 3);
-        assert_eq!(waited(100, 1, 10).await, 5);
+        assert_eq!(waited(100, 1, 20).await, 10);
+        assert_eq!(waited(500, 2, 600).await, 30);
+        assert_eq!(waited(100, 1, 10).await, 0);
         assert_eq!(waited(100, 1, 0).await, 0);
     }
 }

@@ -406,6 +406,8 @@ impl TopicAdmin {
             for topic in topics {
                 if let Some(Ok(CreatedTopic { id, partitions, .. })) = answers.last()
                     && !validate_only
+                    // A partition whose preferred leader is down takes seconds however few others there are.
+                    && self.are_all_brokers_alive()
                 {
                     let serving =
                         |id, count| async move { self.partitions_serve(&id, 0..count).await };
@@ -427,6 +429,13 @@ impl TopicAdmin {
             }
             answers
         })
+    }
+
+    fn are_all_brokers_alive(&self) -> bool {
+        let view = self.metadata.view();
+        view.brokers
+            .keys()
+            .all(|node| self.liveness.is_alive(*node))
     }
 
     async fn create_topic(
