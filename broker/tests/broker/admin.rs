@@ -1,10 +1,12 @@
 //! What administrators' tools ask of a broker about partitions, records and groups.
 
-use crate::common::Broker;
 use crate::common::requests::*;
+use crate::common::{Broker, until_seen};
 use logd_proto::ErrorCode;
+use logd_proto::api::encode_request;
 use logd_proto::message;
 use logd_proto::messages::*;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 fn more(
@@ -390,4 +392,32 @@ async fn groups_are_listed_by_state_and_by_type() {
         let ids: Vec<&str> = listed.groups.iter().map(|g| g.group_id.as_str()).collect();
         assert_eq!(ids, expected, "{states:?} {types:?}");
     }
+}
+
+#[tokio::test]
+async fn all_topics_of_a_request_are_created_although_its_client_disconnects() {
+    const TOPICS: usize = 100;
+    let broker = Broker::start();
+    let topic = |number| {
+        message!(create_topics_request::CreatableTopic {
+            name: format!("topic-{number}").as_str().into(),
+            num_partitions: 1,
+            replication_factor: 1
+        })
+    };
+    let request = message!(CreateTopicsRequest {
+        topics: (0..TOPICS).map(topic).collect(),
+        timeout_ms: 30_000
+    });
+    let frame = encode_request(&request, 5, 7, None).unwrap();
+    let (mut creator, mut socket) = (broker.connect().await, broker.connect().await);
+    creator.write_all(&frame.to_bytes()).await.unwrap();
+    let all = message!(MetadataRequest { topics: None });
+    let mut count = async || {
+        let topics = ask(&mut socket, &all, 12).await.topics;
+        topics.iter().filter(|topic| !topic.is_internal).count()
+    };
+    until_seen("the first topic", &mut count, |count| *count > 0).await;
+    drop(creator);
+    until_seen("all topics", &mut count, |count| *count == TOPICS).await;
 }
