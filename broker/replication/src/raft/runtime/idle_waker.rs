@@ -91,7 +91,18 @@ impl IdleWaker {
     }
 
     /// Calls `wake` for each wake-up, until the runtime shuts down.
-    pub async fn relay(&self, mut receiver: Receiver, wake: impl Fn()) {
+    pub async fn relay(&self, receiver: Receiver, wake: impl Fn()) {
+        /// The runtime can outlive the scheduler, and nothing else wakes a postponed task.
+        struct Flush<'a>(&'a IdleWaker);
+        impl Drop for Flush<'_> {
+            fn drop(&mut self) {
+                self.0.is_pending.store(false, Ordering::SeqCst);
+                self.0.wake_postponed();
+            }
+        }
+        let _flush = Flush(self);
+        // Declared later, so that the pipe is closed before the flush.
+        let mut receiver = receiver;
         // A read that does not fill the buffer tells tokio that the pipe is empty.
         while let Ok(1..) = receiver.read(&mut [0; 16]).await {
             self.is_pending.store(false, Ordering::SeqCst);
