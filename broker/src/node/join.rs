@@ -21,7 +21,7 @@ use logd_storage::Disk;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 /// How long a start waits for partitions with replicas elsewhere to have leaders. When all brokers
 /// start at once, clients that were accepted earlier would find no leaders, and look again only
@@ -59,11 +59,7 @@ pub(super) async fn join_cluster(
         routes,
         stopped(ports.stop.subscribe()),
     );
-    tasks.spawn_critical("rpc-listener", async move {
-        if let Err(error) = serving.await {
-            error!(%error, "the rpc port ended");
-        }
-    });
+    tasks.spawn_critical("rpc-listener", serving);
     let (member, publisher) = joining.join(operator.search()).await?;
     let Member {
         config,

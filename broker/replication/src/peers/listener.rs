@@ -70,31 +70,24 @@ impl RpcListener {
     }
 
     /// Serves until `stop` resolves. `others` are further services on the same port.
-    ///
-    /// # Errors
-    /// If the transport fails as a whole.
     pub fn serve(
         self,
         context: PeerServerContext,
         others: Routes,
         stop: impl Future<Output = ()> + Send,
-    ) -> impl Future<Output = Result<(), tonic::transport::Error>> + Send {
+    ) -> impl Future<Output = ()> + Send {
         let serving = self.accept(context, others);
         // A graceful end would wait for streams that never end by themselves.
         async {
             tokio::select! {
-                result = serving => result,
-                () = stop => Ok(()),
+                () = serving => {}
+                () = stop => {}
             }
         }
     }
 
     /// Boxed, so that the HTTP/2 server is compiled once, with this crate's optimization level.
-    fn accept(
-        self,
-        context: PeerServerContext,
-        others: Routes,
-    ) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
+    fn accept(self, context: PeerServerContext, others: Routes) -> BoxFuture<'static, ()> {
         let service = BrokerServer::new(BrokerService::new(context))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -124,9 +117,6 @@ impl RpcListener {
             });
             std::future::ready(())
         });
-        Box::pin(async move {
-            serving.await;
-            Ok(())
-        })
+        Box::pin(serving)
     }
 }
