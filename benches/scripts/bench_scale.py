@@ -409,7 +409,7 @@ def main() -> None:
     parser.add_argument("--per-topic", type=int, default=100, metavar="N", help="the partitions of each topic")
     parser.add_argument("--gigabytes", nargs=2, type=float, default=[4, 40], metavar="GB", help="the two amounts of data")
     parser.add_argument("--seconds", type=int, default=SCAN_SECONDS, help="how long the busy partition is measured")
-    parser.add_argument("--rounds", type=int, choices=range(1, ROUNDS + 1), default=ROUNDS, help="creations, failovers and restarts, of which the median counts")
+    parser.add_argument("--rounds", type=int, choices=range(1, ROUNDS + 1), default=ROUNDS, help="creations, failovers and restarts; the median counts")
     options = driver.parse(parser)
     results = []
     for name in options.sections:
