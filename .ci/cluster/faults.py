@@ -126,7 +126,7 @@ def lossy(cluster, loss_percent, delay_ms, jitter_ms, seed):
     workers = []
     try:
         for broker in cluster.all_nodes:
-            command = [*cluster.network.inside(broker.index), sys.executable, str(HERE / "delay.py"), *map(str, (loss_percent, delay_ms, jitter_ms, seed))]
+            command = [*cluster.network.inside(broker.index), sys.executable, str(pathlib.Path(__file__).with_name("delay.py")), *map(str, (loss_percent, delay_ms, jitter_ms, seed))]
             with open(broker.home / "delay.log", "ab") as log:
                 workers.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True))
         for worker in workers:
