@@ -215,7 +215,9 @@ impl Copier {
         }
     }
 
-    pub fn start_caching(&mut self) {
+    /// Retries the copies that found no space, because recovery has removed files since. Later entries are cached.
+    pub fn finish_recovery(&mut self, engine: &Engine) {
+        while self.holds_back() && self.step(engine).moved() {}
         self.cache.get_or_insert_default();
     }
 

@@ -146,7 +146,7 @@ impl Disk {
         fs.sync_dir(root).map_err(failed("sync"))?;
         let (workers, logs) =
             recovery::recover(fs, root, options, tuning, identity, format, progress)?;
-        workers.copier.lock().start_caching();
+        workers.copier.lock().finish_recovery(&workers.engine);
         let inner = DiskInner {
             engine: workers.engine.clone(),
             space: FreeSpaceCache::new(sample_space(&workers.engine)),
@@ -166,6 +166,7 @@ impl Disk {
         if disk.0.engine.options.pump == Pump::Threads {
             disk.start_threads().map_err(failed("start threads for"))?;
         }
+        disk.0.reclaim_wal_before_first_write();
         Ok(disk)
     }
 

@@ -55,6 +55,14 @@ impl DiskInner {
         is_due
     }
 
+    /// Each start begins a new WAL file. On a full disk it must reuse an old one, which only a checkpoint frees. A later
+    /// checkpoint would wait for the first write, and that write for the file.
+    pub(super) fn reclaim_wal_before_first_write(&self) {
+        if self.missing_bytes() > 0 {
+            self.reclaim_wal(Duration::ZERO, None);
+        }
+    }
+
     fn has_unsaved(&self) -> bool {
         let logs: Vec<Arc<LogInner>> = self.logs.lock().values().cloned().collect();
         logs.iter().any(|l| l.state.lock().unsaved)

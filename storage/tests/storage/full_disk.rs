@@ -61,6 +61,36 @@ fn the_last_operation_before_the_disk_was_full_is_done_when_there_is_room() {
 }
 
 #[test]
+fn the_first_write_after_a_start_needs_no_space_for_another_wal_file() {
+    for crashes in [false, true] {
+        let fs = SimFs::new(1);
+        let disk = open(&fs).unwrap();
+        let log = disk.open_log(key(0), log_options()).unwrap();
+        append_one(&log, 1, 1_000);
+        while disk.pump() {}
+        drop(log);
+        if crashes {
+            drop(disk);
+            fs.reboot();
+        } else {
+            disk.close().unwrap();
+        }
+        let (free, total) = fs.free_space(Path::new(ROOT)).unwrap();
+        let less_than_a_file = disk_options().wal_file_bytes * 3 / 4;
+        fs.inject(Fault::Space(total - free + less_than_a_file));
+        let disk = open(&fs).unwrap();
+        let log = disk.open_log(key(0), log_options()).unwrap();
+        let (tell, told) = mpsc::channel();
+        let done = Box::new(move |r: std::io::Result<()>| tell.send(r.is_ok()).unwrap());
+        log.save_vote(b"vote".as_slice().into(), done).unwrap();
+        disk.pump_maintenance(Duration::MAX);
+        while disk.pump() {}
+        assert_eq!(told.try_recv(), Ok(true), "after a crash: {crashes}");
+        assert_eq!(log.bounds().end_offset, 1);
+    }
+}
+
+#[test]
 fn the_last_copy_before_the_disk_was_full_is_done_when_there_is_room() {
     let fs = SimFs::new(1);
     let disk = with_threads(&fs);
@@ -251,6 +281,11 @@ fn a_base_that_a_restart_finds_no_room_to_copy_is_not_damaged_and_is_read_when_t
     assert!(!log.base_segments().is_empty());
     drop((log, disk));
     fs.reboot();
+    // The start would remove these unsynced segments, and copy the base into their space.
+    let segments = Path::new(ROOT).join("logs");
+    for file in fs.files().iter().filter(|f| f.starts_with(&segments)) {
+        fs.remove_file(file).unwrap();
+    }
     // Room for what a start writes itself, and for nothing else.
     let full = used(&fs);
     let disk = (0..1_000).step_by(8).find_map(|room| {
