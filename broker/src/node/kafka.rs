@@ -11,7 +11,9 @@ use crate::config::live::FIXED;
 use crate::config::start::Config;
 use crate::config::topic::{ConfigEntry, Kind, Layer, Source};
 use crate::consumer_groups::HighWatermarkSource;
-use logd_kafka::api::{FetchSessions, HighWatermarkLookup, Identity, Repacking, Services};
+use logd_kafka::api::{
+    AbandonedRequests, FetchSessions, HighWatermarkLookup, Identity, Repacking, Services,
+};
 use logd_kafka::server::KafkaListener;
 use logd_network::{Listener, Throttles};
 use logd_service::{Bound, BoundListener, ServiceError};
@@ -72,6 +74,7 @@ pub(super) fn services(
         throttles: Throttles::default(),
         settings: member.settings.clone(),
         identity: identity(&member.config, member.cluster.node_id(), bound),
+        abandoned_requests: AbandonedRequests::new(stopping.clone()),
         pending_topics: Default::default(),
         now_ms: super::now_ms,
         stopping,

@@ -394,30 +394,52 @@ async fn groups_are_listed_by_state_and_by_type() {
     }
 }
 
-#[tokio::test]
-async fn all_topics_of_a_request_are_created_although_its_client_disconnects() {
-    const TOPICS: usize = 100;
-    let broker = Broker::start();
+/// The frame of a request for that many topics.
+fn create_topics_frame(prefix: &str, count: usize) -> bytes::Bytes {
     let topic = |number| {
         message!(create_topics_request::CreatableTopic {
-            name: format!("topic-{number}").as_str().into(),
+            name: format!("{prefix}-{number}").as_str().into(),
             num_partitions: 1,
             replication_factor: 1
         })
     };
     let request = message!(CreateTopicsRequest {
-        topics: (0..TOPICS).map(topic).collect(),
+        topics: (0..count).map(topic).collect(),
         timeout_ms: 30_000
     });
-    let frame = encode_request(&request, 5, 7, None).unwrap();
-    let (mut creator, mut socket) = (broker.connect().await, broker.connect().await);
-    creator.write_all(&frame.to_bytes()).await.unwrap();
+    encode_request(&request, 5, 7, None)
+        .expect("the request encodes")
+        .to_bytes()
+}
+
+async fn count_topics(socket: &mut TcpStream) -> usize {
     let all = message!(MetadataRequest { topics: None });
-    let mut count = async || {
-        let topics = ask(&mut socket, &all, 12).await.topics;
-        topics.iter().filter(|topic| !topic.is_internal).count()
-    };
+    let topics = ask(socket, &all, 12).await.topics;
+    topics.iter().filter(|topic| !topic.is_internal).count()
+}
+
+#[tokio::test]
+async fn all_topics_of_a_request_are_created_although_its_client_disconnects() {
+    const TOPICS: usize = 100;
+    let broker = Broker::start();
+    let (mut creator, mut socket) = (broker.connect().await, broker.connect().await);
+    let frame = create_topics_frame("topic", TOPICS);
+    creator.write_all(&frame).await.unwrap();
+    let mut count = async || count_topics(&mut socket).await;
     until_seen("the first topic", &mut count, |count| *count > 0).await;
     drop(creator);
     until_seen("all topics", &mut count, |count| *count == TOPICS).await;
+}
+
+/// A broker that is not the controller first catches up with it.
+#[tokio::test]
+async fn every_broker_creates_the_topics_of_a_client_that_disconnects_at_once() {
+    let members = Broker::cluster(3).start().await;
+    for (number, member) in members.iter().enumerate() {
+        let frame = create_topics_frame(&format!("through-{number}"), 2);
+        member.connect().await.write_all(&frame).await.unwrap();
+    }
+    let mut socket = members[0].connect().await;
+    let mut count = async || count_topics(&mut socket).await;
+    until_seen("all topics", &mut count, |count| *count == 6).await;
 }

@@ -243,11 +243,12 @@ impl Handler for Api {
         let metadata = policy
             .needs_catch_up(|operation, kind| services.may_use_some(&context, operation, kind))
             .then(|| services.cluster.metadata.clone());
+        let (api, request_bytes) = (context.api, context.request_bytes);
         let handler = start_handler(services.clone(), context, request).await;
         if audited.is_none() && metadata.is_none() {
             return handler;
         }
-        Box::pin(async move {
+        let answering = Box::pin(async move {
             if let Some(metadata) = metadata {
                 metadata.catch_up().await;
             }
@@ -256,7 +257,14 @@ impl Handler for Api {
                 audited.record(response);
             }
             outcome
-        })
+        });
+        if api != ApiKey::CreateTopics {
+            return answering;
+        }
+        // Kafka creates all topics of a request together. Here they follow each other, so a disconnect must not cancel the rest.
+        // Other changes are cancelled: a late deletion could hit a topic that its client has created again.
+        let abandoned = &services.abandoned_requests;
+        abandoned.outlive_client(request_bytes, answering)
     }
 }
 

@@ -5,6 +5,7 @@
 //! the future it returns.
 //! Not here: sockets, files, and how anything is replicated.
 
+mod abandoned;
 mod acls;
 mod addresses;
 mod audit;
@@ -49,6 +50,7 @@ mod unregister;
 mod users;
 mod versions;
 
+pub use abandoned::AbandonedRequests;
 pub use addresses::{internal_address, internal_listener, node_at_internal_address};
 pub use client_quirks::ClientQuirks;
 pub use dispatch::Api;
@@ -170,6 +172,7 @@ pub struct Services {
     pub coordinators: Arc<logd_coordinator::Runtime>,
     pub fetch_sessions: FetchSessions,
     pub repacking: Repacking,
+    pub abandoned_requests: AbandonedRequests,
     pub authorizer: Arc<Authorizer>,
     pub throttles: Throttles,
     /// The settings that requests depend on, read anew for each request.

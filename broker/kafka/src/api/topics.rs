@@ -27,38 +27,7 @@ const BY_STATE: i16 = 6;
 /// The first version of DeleteTopics whose clients know TOPIC_DELETION_DISABLED.
 const KNOWS_DELETION_DISABLED: i16 = 3;
 
-/// How long a request for several topics goes on after its client has gone.
-const ABANDONED_CREATION_MAX: Duration = Duration::from_secs(60);
-
-/// Kafka creates all topics of a request together. Here they follow each other, so a disconnect must not cancel the rest.
 pub async fn create(
-    services: Arc<Services>,
-    context: Context,
-    request: CreateTopicsRequest,
-) -> CreateTopicsResponse {
-    if request.topics.len() <= 1 {
-        return create_each(services, context, request).await;
-    }
-    let (_awaited, abandoned) = tokio::sync::oneshot::channel::<()>();
-    let creating = tokio::spawn(async move {
-        let expired = async {
-            let _ = abandoned.await;
-            tokio::time::sleep(ABANDONED_CREATION_MAX).await;
-        };
-        tokio::select! {
-            response = create_each(services, context, request) => Some(response),
-            () = expired => None,
-        }
-    });
-    match creating.await {
-        Ok(Some(response)) => response,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime is shutting down.
-        _ => std::future::pending().await,
-    }
-}
-
-async fn create_each(
     services: Arc<Services>,
     context: Context,
     request: CreateTopicsRequest,
