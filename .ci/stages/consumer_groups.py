@@ -11,8 +11,9 @@ import itertools
 import os
 import pathlib
 import re
+import threading
 import urllib.request
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, TypeVar
 
 from confluent_kafka.admin import AclOperation, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
@@ -53,6 +54,23 @@ def sample(numbers: Iterable[int]) -> str:
     return f"{len(ordered)} records, the first are {ordered[:10]}"
 
 
+class PausableFeeder(Feeder):
+    def __init__(self, config: dict[str, str], topic: str, backlog: int) -> None:
+        super().__init__(config, topic, PARTITIONS, backlog)
+        self.sending = threading.Lock()
+
+    def send(self, count: int) -> None:
+        with self.sending:
+            super().send(count)
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """No record is in flight meanwhile."""
+        with self.sending:
+            assert self.producer.flush(DEADLINE) == 0, "records are still not acknowledged"
+            yield
+
+
 class Scenario:
     """One test's topic and group, which share a name, and the processes that it starts."""
 
@@ -62,6 +80,7 @@ class Scenario:
         self.ports = [broker.port for broker in self.brokers]
         self.started: list[AnyMember] = []
         self.running: list[AnyMember] = []
+        self.feeder: PausableFeeder | None = None
         cleanup.callback(self.restart_brokers)
         self.create_topic(name)
 
@@ -90,7 +109,7 @@ class Scenario:
         self.wait(f"every broker knows the leaders of {topic}", created)
 
     def feed(self, backlog: int = 0) -> Feeder:
-        feeder = Feeder({"bootstrap.servers": self.cluster.bootstrap}, self.name, PARTITIONS, backlog)
+        self.feeder = feeder = PausableFeeder({"bootstrap.servers": self.cluster.bootstrap}, self.name, backlog)
         feeder.start()
         self.cleanup.callback(feeder.stopping.set)
         return feeder
@@ -137,10 +156,12 @@ class Scenario:
 
     def kill_broker(self, turn: int) -> None:
         """The coordinator on even turns, and each broker in rotation on odd ones. A lone broker is restarted at once."""
-        if turn % 2 == 0:
-            self.kill_coordinator()
-        else:
-            self.brokers[turn % len(self.brokers)].kill()
+        # After Kafka's restart, librdkafka can send a stored but unacknowledged batch again in a new epoch, which duplicates it.
+        with self.feeder.paused() if self.options.kafka and self.feeder else contextlib.nullcontext():
+            if turn % 2 == 0:
+                self.kill_coordinator()
+            else:
+                self.brokers[turn % len(self.brokers)].kill()
         if len(self.brokers) == 1:
             self.restart_brokers()
 
@@ -183,7 +204,7 @@ class Scenario:
             return collections.Counter(itertools.chain.from_iterable(map(consumed, self.started)))
 
         self.wait(lambda: f"every record is consumed; missing are {sample(produced - counts().keys())}", lambda: produced <= counts().keys())
-        self.wait(lambda: f"the committed offsets are {feeder.end_offsets()}, not {self.committed()}", lambda: self.committed() == feeder.end_offsets())
+        self.wait(lambda: f"the offsets {feeder.end_offsets()} are committed; they are {self.committed()}", lambda: self.committed() == feeder.end_offsets())
         self.stop(*self.running)
         found = counts()
         assert found.keys() == produced, f"consumed but never produced: {sample(found.keys() - produced)}"
