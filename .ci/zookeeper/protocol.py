@@ -59,7 +59,10 @@ def read_buffer(reader: Reader) -> bytes | None:
 
 def read_string(reader: Reader) -> str | None:
     data = read_buffer(reader)
-    return None if data is None else data.decode()
+    if data is None:
+        return None
+    # ZooKeeper encodes each half of a surrogate pair by itself, as CESU-8 does.
+    return data.decode(errors="surrogatepass").encode("utf-16", "surrogatepass").decode("utf-16")
 
 
 def encode_multi(requests: Sequence[Request]) -> bytes:

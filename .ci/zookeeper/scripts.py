@@ -93,7 +93,8 @@ class Generator:
                 name = self.random.choice(["addWatch", "checkWatches", "removeWatches"])
                 return (name, self.path(), self.random.randint(0, 1) if name == "addWatch" else self.random.randint(1, 5))
             case _:
-                reads = [(self.random.choice(["getData", "getChildren"]), self.path(), self.random.random() < 0.3) for _ in range(3)]
+                # No null path: ZooKeeper fails the whole multiRead for it, and logd that operation. Client libraries reject it.
+                reads = [(self.random.choice(["getData", "getChildren"]), self.path() or "a", self.random.random() < 0.3) for _ in range(3)]
                 return self.random.choice([("getACL", self.path()), self.random.choice(BUILT_IN), ("sync", self.path()), ("whoAmI",),
                                            ("getEphemerals", self.path()), ("getAllChildrenNumber", self.path()), ("multiRead", reads),
                                            ("getACL", self.path())])
@@ -103,7 +104,10 @@ class Generator:
             case "one":
                 return [self.request()]
             case "pipelined":
-                return [self.request() for _ in range(self.random.randint(2, 6))]
+                requests = [self.request() for _ in range(self.random.randint(2, 6))]
+                # Until a setACL is committed, ZooKeeper checks later writes against the old ACL, so their results depend on timing.
+                last = next((at for at, request in enumerate(requests) if request[0] == "setACL"), len(requests))
+                return requests[:last + 1]
             case "auth":
                 return [("auth", 0, *self.pick([("digest", c) for c in CREDENTIALS], [("digest", "ann"), ("digest", ""), ("ip", ""), ("unknown", "x")]))]
             case "setWatches":
