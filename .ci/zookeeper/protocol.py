@@ -3,6 +3,7 @@
 A request is a tuple of the operation's name and its fields in wire order.
 """
 
+import itertools
 import socket
 import ssl
 import struct
@@ -65,6 +66,12 @@ def read_string(reader: Reader) -> str | None:
     return data.decode(errors="surrogatepass").encode("utf-16", "surrogatepass").decode("utf-16")
 
 
+def read_acl(reader: Reader) -> list[tuple[Any, ...]]:
+    """Sorts neighbors with the same permissions and scheme, because `auth` becomes a session's identities in no particular order."""
+    entries = reader.array(lambda: (reader.number("i"), read_string(reader), read_string(reader)))
+    return [entry for _, run in itertools.groupby(entries, lambda entry: entry[:2]) for entry in sorted(run)]
+
+
 def encode_multi(requests: Sequence[Request]) -> bytes:
     return b"".join(struct.pack(">i?i", OPERATIONS[r[0]][0], False, -1) + encode_fields(r) for r in requests) + struct.pack(">i?i", -1, True, -1)
 
@@ -98,7 +105,7 @@ FIELD_READERS: dict[str, Callable[[Reader], Any]] = {
     "i": lambda reader: reader.number("i"),
     "S": lambda reader: sorted(reader.array(lambda: read_string(reader))),
     "I": lambda reader: sorted(reader.array(lambda: (read_string(reader), read_string(reader)))),
-    "A": lambda reader: reader.array(lambda: (reader.number("i"), read_string(reader), read_string(reader))),
+    "A": read_acl,
     "T": lambda reader: Stat(*struct.unpack(">qqqqiiiqiiq", reader.take(68))),
     "M": read_multi,
 }

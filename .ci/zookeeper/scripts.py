@@ -56,8 +56,12 @@ class Generator:
     def acl(self) -> Any:
         if self.random.random() >= self.acl_share:
             return self.pick([OPEN_ACL], [OPEN_ACL, OPEN_ACL * 2, (), None])
-        return tuple((self.pick([31, self.random.randrange(32)], [0, 63, -1]), *self.pick(IDENTITIES, ODD_IDENTITIES))
-                     for _ in range(self.random.randint(1, 3)))
+        entries = tuple((self.pick([31, self.random.randrange(32)], [0, 63, -1]), *self.pick(IDENTITIES, ODD_IDENTITIES))
+                        for _ in range(self.random.randint(1, 3)))
+        if sum(scheme == "auth" for _, scheme, _ in entries) < 2:
+            return entries
+        # ZooKeeper fails on a null ID when it compares two entries of a scheme.
+        return tuple((permissions, scheme, name or "") for permissions, scheme, name in entries)
 
     def create(self, in_multi: bool) -> Request:
         name = self.random.choice(["create", "create", "create2", "create2", "createContainer", "createTTL"])
@@ -93,9 +97,9 @@ class Generator:
                 name = self.random.choice(["addWatch", "checkWatches", "removeWatches"])
                 return (name, self.path(), self.random.randint(0, 1) if name == "addWatch" else self.random.randint(1, 5))
             case _:
-                # No null path: ZooKeeper fails the whole multiRead for it, and logd that operation. Client libraries reject it.
+                # No null path, which client libraries reject: ZooKeeper fails a whole multiRead for it, and echoes it in a sync.
                 reads = [(self.random.choice(["getData", "getChildren"]), self.path() or "a", self.random.random() < 0.3) for _ in range(3)]
-                return self.random.choice([("getACL", self.path()), self.random.choice(BUILT_IN), ("sync", self.path()), ("whoAmI",),
+                return self.random.choice([("getACL", self.path()), self.random.choice(BUILT_IN), ("sync", self.path() or "a"), ("whoAmI",),
                                            ("getEphemerals", self.path()), ("getAllChildrenNumber", self.path()), ("multiRead", reads),
                                            ("getACL", self.path())])
 
