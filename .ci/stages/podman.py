@@ -41,7 +41,7 @@ def copy_compose_files(checkout: Path) -> list[str]:
         file, compose = source.relative_to(ROOT), yaml.safe_load(source.read_text())
         for name, service in list(compose["services"].items()):
             service |= {"mem_limit": MEMORY_LIMIT, "memswap_limit": MEMORY_LIMIT}
-            if service["image"] != "logd":
+            if service.get("image", "logd") != "logd":  # a file that extends another names no image
                 left_out.append(f"the service {name} of {file}, which needs the image {service['image']}")
                 del compose["services"][name]
         (checkout / file).write_text(yaml.safe_dump(compose))
