@@ -95,11 +95,15 @@ async fn copy_if_stale(
 }
 
 /// Whether the settings that were last copied could remove a record that the source's current ones keep. Local overrides
-/// do not count: they are the operator's choice.
+/// do not count: they are the operator's choice. A setting whose copy is unfinished may have any value.
 fn compacts_more(
     copied: &BTreeMap<String, String>,
     current: &BTreeMap<String, String>,
 ) -> Result<bool> {
+    let is_unfinished = |name: &&str| current.contains_key(*name) && !copied.contains_key(*name);
+    if SETTINGS.iter().any(is_unfinished) {
+        return Ok(true);
+    }
     let limits = |settings: &BTreeMap<String, String>| {
         let mut settings = settings.clone();
         settings.retain(|name, _| SETTINGS.contains(&name.as_str()));
@@ -137,5 +141,12 @@ mod tests {
         }
         let uncompacted = settings(["delete", "0", "0"]);
         assert_eq!(compacts_more(&uncompacted, &compacted), Ok(false));
+
+        for name in SETTINGS {
+            let mut incomplete = compacted.clone();
+            incomplete.remove(name);
+            assert_eq!(compacts_more(&incomplete, &compacted), Ok(true), "{name}");
+            assert_eq!(compacts_more(&incomplete, &incomplete), Ok(false), "{name}");
+        }
     }
 }

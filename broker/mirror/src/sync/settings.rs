@@ -148,9 +148,43 @@ impl MirrorSettings {
     }
 }
 
+/// What the metadata stores as copied until `changes` have been applied. The essential ones among them count as never copied.
+/// Otherwise, if the copy were interrupted and the source reverted them, the applied values would pass for local overrides.
+pub fn stored_while_applying(
+    before: &BTreeMap<String, String>,
+    changes: &BTreeMap<String, Option<String>>,
+) -> BTreeMap<String, String> {
+    let mut stored = before.clone();
+    stored.retain(|name, _| {
+        !(ESSENTIAL.contains(&name.as_str()) && matches!(changes.get(name), Some(Some(_))))
+    });
+    stored
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_interrupted_copy_of_the_retention_is_repeated_even_if_the_source_reverts_it() {
+        let with = |retention: &str, size: &str| {
+            let pairs = [("retention.ms", retention), ("retention.bytes", size)];
+            BTreeMap::from(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
+        };
+        let source = |retention| MirrorSettings {
+            copied: with(retention, "-1"),
+            ..MirrorSettings::default()
+        };
+        let (before, overridden) = (with("9000", "-1"), with("9000", "5"));
+        let stored =
+            stored_while_applying(&before, &source("1").changes_since(&before, &overridden));
+        for local in [overridden, with("1", "5")] {
+            for next in ["9000", "1", "7"] {
+                let expected = BTreeMap::from([("retention.ms".to_owned(), Some(next.to_owned()))]);
+                assert_eq!(source(next).changes_since(&stored, &local), expected);
+            }
+        }
+    }
 
     #[test]
     fn unlimited_defaults_do_not_hide_the_timestamp_limit_of_kafka_3() {

@@ -1,7 +1,7 @@
 //! Creates mirror topics, and gives them their source's partitions and settings.
 
 use super::bounds::{missing_prefixes, stranded_records};
-use super::settings::MirrorSettings;
+use super::settings::{MirrorSettings, stored_while_applying};
 use crate::context::{MirrorContext, find_link};
 use crate::error::{MirrorError, Result};
 use crate::filter::LinkFilter;
@@ -17,6 +17,7 @@ use logd_cluster::{
 use logd_proto::rpc::internal::mirror::{Finding, FindingCause, FindingKind};
 use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use logd_service::now_ms;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tracing::info;
 
@@ -317,24 +318,35 @@ impl TopicSync<'_> {
     ) -> Result<()> {
         let settings = self.settings(&topic.name, findings).await?;
         let changes = settings.changes_since(&mirror.settings, &topic.overrides);
+        let mut recorded = mirror.settings.clone();
         if !changes.is_empty() {
             // A shorter retention deletes records, so it must not be that of a topic which has just taken the name.
             self.source
                 .topics(Some(&[&topic.name]))
                 .await?
                 .get(&topic.name, mirror.source_id.0)?;
-            Box::pin(self.context.local.client.admin().alter_topic_settings(
-                &topic.name,
-                &changes,
-                false,
-            ))
-            .await?;
+            let admin = self.context.local.client.admin();
+            // An unfinished copy holds a compacted mirror back, so one that this cluster refuses must not begin.
+            Box::pin(admin.alter_topic_settings(&topic.name, &changes, true)).await?;
+            recorded = stored_while_applying(&mirror.settings, &changes);
+            self.store_settings(topic, &mirror.settings, &recorded)
+                .await?;
+            Box::pin(admin.alter_topic_settings(&topic.name, &changes, false)).await?;
         }
         let stored = settings.stored(self.context.cluster.view().features);
-        if stored != mirror.settings {
+        self.store_settings(topic, &recorded, &stored).await
+    }
+
+    async fn store_settings(
+        &self,
+        topic: &Topic,
+        before: &BTreeMap<String, String>,
+        settings: &BTreeMap<String, String>,
+    ) -> Result<()> {
+        if settings != before {
             let command = MirrorCommand::SettingsCopied {
                 topic: TopicId(topic.id),
-                settings: stored,
+                settings: settings.clone(),
             };
             self.context.propose(command).await?;
         }
