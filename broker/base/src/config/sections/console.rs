@@ -23,7 +23,7 @@ settings! {
     behind_tls_proxy: bool = false, security;
 
     /// URL of a schema registry with Confluent's REST API, with which the console decodes Avro,
-    /// Protobuf and JSON Schema records; empty: none.
+    /// Protobuf and JSON Schema records; empty: built-in.
     schema_registry_url: String = "" => (schema_registry_url: Option<String> = schema_registry_url);
 
     /// User name for the schema registry's basic authentication; empty: none.

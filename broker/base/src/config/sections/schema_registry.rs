@@ -14,7 +14,7 @@ settings! {
     /// Bind address of the schema registry, usually on port 8081; empty: disabled.
     listen: String = "" => ();
 
-    /// HOST:PORT at which `logctl` reaches this broker's schema registry; empty: the bound address.
+    /// HOST:PORT for `logctl`; empty: the bound address, or for 0.0.0.0 usually Kafka's host.
     advertise: String = "" => (advertise: Option<(String, u16)> = advertise);
 }
 
