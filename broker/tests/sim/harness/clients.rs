@@ -61,7 +61,7 @@ impl World {
                 true => Fresh::None,
             };
             let client = ClientId::Producer(producer.number);
-            producer.tick(self.now, fresh, &mut |to, request| {
+            producer.tick(self.now, fresh, self.brokers.len(), &mut |to, request| {
                 self.send_as(client, to, request)
             });
         }

@@ -2,7 +2,7 @@
 //! nobody answers.
 //!
 //! Invariant: a batch's bytes are built once; every try sends the same. After a failure it waits until
-//! nothing of it flies any more, and then sends what is open again, in order.
+//! nothing of it flies any more, and then sends what is open again, in order. All batches in flight go to one broker.
 
 use crate::harness::CLOCK_BEGINS_MS;
 use crate::harness::requests::{Request, Response};
@@ -42,7 +42,10 @@ pub struct Producer {
     next_sequence: i32,
     open: VecDeque<Sent>,
     open_max: usize,
+    /// The broker to try next, modulo the number of brokers.
     target: usize,
+    /// The broker that has the batches in flight. It stays the same when the cluster grows.
+    broker: usize,
     recovering: bool,
     next_at: u64,
     pub acked: u64,
@@ -61,6 +64,7 @@ impl Producer {
             open: VecDeque::new(),
             open_max: rng.pick(&[1, 3, 5]),
             target: rng.any_broker(),
+            broker: 0,
             recovering: false,
             next_at: rng.range(0..500),
             acked: 0,
@@ -103,12 +107,20 @@ impl Producer {
     }
 
     /// Sends what is due, and new batches as asked.
-    pub fn tick(&mut self, now: u64, fresh: Fresh, send: &mut dyn FnMut(usize, Request) -> u64) {
+    pub fn tick(
+        &mut self,
+        now: u64,
+        fresh: Fresh,
+        brokers: usize,
+        send: &mut dyn FnMut(usize, Request) -> u64,
+    ) {
         let one_more = fresh == Fresh::OneMore && self.is_idle();
         if now < self.next_at && !one_more {
             return;
         }
-        if self.recovering && self.open.iter().any(|s| s.in_flight.is_some()) {
+        if self.open.iter().all(|sent| sent.in_flight.is_none()) {
+            self.broker = self.target % brokers;
+        } else if self.recovering {
             return;
         }
         self.recovering = false;
@@ -127,7 +139,7 @@ impl Producer {
                     partition: self.partition,
                     batch: sent.batch.clone(),
                 };
-                sent.in_flight = Some(send(self.target, ask));
+                sent.in_flight = Some(send(self.broker, ask));
             }
         }
     }
@@ -169,4 +181,19 @@ impl Producer {
             self.acked += 1;
         }
     }
+}
+
+/// A batch that overtook its predecessors on another broker would be accepted below feature level 16, as by Kafka 4.4.
+#[test]
+fn batches_in_flight_go_to_one_broker_while_the_cluster_grows() {
+    let mut producer = Producer::new(0, 0, Rng::new(1));
+    (producer.open_max, producer.target) = (3, 7);
+    let mut destinations = Vec::new();
+    for brokers in 3..6 {
+        producer.tick(producer.next_at, Fresh::Many, brokers, &mut |to, _| {
+            destinations.push(to % brokers);
+            destinations.len() as u64
+        });
+    }
+    assert_eq!(destinations, [1, 1, 1]);
 }

@@ -209,7 +209,9 @@ impl Scenario {
             Fresh::None
         };
         for (client, producer) in (FIRST_PRODUCER..).zip(&mut self.producers) {
-            producer.tick(world.now, fresh, &mut |to, ask| world.send(client, to, ask));
+            producer.tick(world.now, fresh, world.brokers.len(), &mut |to, ask| {
+                world.send(client, to, ask)
+            });
         }
         for (client, consumer) in (FIRST_CONSUMER..).zip(&mut self.consumers) {
             let model = &self.models[consumer.partition as usize];
