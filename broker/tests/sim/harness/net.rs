@@ -1,7 +1,8 @@
 //! The network between brokers: its messages, their delays, and its partitions.
 //!
 //! It is harsher than TCP: the requests of a stream are lost singly and overtake each other, as they do across
-//! reconnections. Only the appends of one group keep their order.
+//! reconnections. Only the appends of one group keep their order. A large entry's payload overtakes them only during
+//! packet loss.
 
 use super::process::ProcessState;
 use super::requests::Response;
@@ -186,6 +187,16 @@ impl Net {
                     .or_default();
                 *last = (now + delay + self.append_delay_ms[from]).max(*last);
                 Some(*last - now)
+            }
+            // Real brokers send it on the bulk stream, as they do the previous large entry's append. If it overtook that append,
+            // the follower would discard the previous payload, and a throttled copy would spend its rate on repetitions.
+            Message::Stream(_, Body::Group(piece))
+                if matches!(piece.kind, Some(Kind::EntryPiece(_)))
+                    && self.quality.lost_per_mille == 0 =>
+            {
+                let group = (from, to, piece.topic_id[0], piece.partition);
+                let last_append = self.last_appends.get(&group).copied().unwrap_or(0);
+                Some(delay.max(last_append.saturating_sub(now)))
             }
             Message::Unary("propose", _) if self.delays_proposals_of == Some(from) => Some(60_000),
             _ => Some(delay),
