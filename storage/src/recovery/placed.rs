@@ -17,7 +17,7 @@ use crate::wal::group::edge_of;
 use crate::wal::reader::io_error;
 use crate::workers::Workers;
 use bytes::Bytes;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -62,7 +62,8 @@ impl Edges {
 pub(crate) struct Placed {
     /// The segment that a log's next entry starts.
     begun: HashMap<LogKey, Arc<SegmentFile>>,
-    edges: HashMap<u64, Edges>,
+    /// Ordered, so that a recovery that fails halfway leaves the same files in every run of a simulation.
+    edges: BTreeMap<u64, Edges>,
 }
 
 impl Placed {
