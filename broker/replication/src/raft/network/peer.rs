@@ -105,7 +105,8 @@ impl Peer {
     ) -> Result<Prepared, RPCError<TypeConfig>> {
         let together = self.link.transport.together_bytes_max(self.link.to);
         // A read of the log ends with the first long entry. So only the last one goes ahead, and a
-        // peer keeps one at a time.
+        // peer keeps one at a time. The pieces follow the previous long entry's append in the bulk lane. If they
+        // overtook it, that append would be refused.
         let is_long = |e: &rpc::Entry| e.body.len() > together;
         if !request.entries.last().is_some_and(is_long) {
             return Ok(Prepared::Whole(request));
