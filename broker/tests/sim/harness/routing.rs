@@ -137,12 +137,26 @@ impl World {
 
     /// Most callers notice a loss before their timeout.
     fn lose(&mut self, id: u64) {
-        let delay = match self.net.calls[&id].is_retransmitted {
-            true => RETRANSMISSION_MS,
-            false if self.rng.chance(100) => return drop(self.net.calls.remove(&id)),
-            false => self.rng.range(10..1_500),
+        if self.net.calls[&id].is_retransmitted {
+            self.end_call(id, Err(NetError::Lost), RETRANSMISSION_MS);
+        } else if self.rng.chance(100) {
+            self.net.calls.remove(&id);
+        } else {
+            let delay = self.rng.range(10..1_500);
+            self.schedule(delay, Event::LossReported(id));
+        }
+    }
+
+    /// The caller takes the report for a response, and so for a sign of life. None may therefore cross a broken link.
+    pub fn report_loss(&mut self, id: u64) {
+        let Some(call) = self.net.calls.get(&id) else {
+            return;
         };
-        self.end_call(id, Err(NetError::Lost), delay);
+        let (from, to, net) = (call.from.broker, call.to.broker, &self.net);
+        match net.cut[from][to] || net.cut[to][from] || net.cannot_call[from][to] {
+            true => self.schedule(RETRANSMISSION_MS, Event::LossReported(id)),
+            false => self.end_call(id, Err(NetError::Lost), 1),
+        }
     }
 
     fn end_call(&mut self, id: u64, answer: Result<Answer, NetError>, delay: u64) {

@@ -28,9 +28,13 @@ const CLIENT_TICK_MS: u64 = 5;
 
 pub enum Event {
     Arrives(Target, Inbound),
+    /// A caller learns that its request or the answer was lost.
+    LossReported(u64),
     RequestArrives(u64),
     RequestEnds(u64, Option<Response>),
-    Restart { broker: usize },
+    Restart {
+        broker: usize,
+    },
     Fault,
     FaultBegins(Fault),
     FaultEnds(Fault),
@@ -221,6 +225,7 @@ impl World {
     fn handle(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Arrives(to, inbound) => self.deliver(to, inbound),
+            Event::LossReported(call) => self.report_loss(call),
             Event::RequestArrives(op) => self.deliver_request(op),
             Event::RequestEnds(op, response) => self.end_request(op, response)?,
             Event::Restart { broker } => self.restart(broker)?,

@@ -135,6 +135,22 @@ fn a_good_majority_takes_writes_whatever_is_wrong_with_the_rest() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
+/// The controller's heartbeats keep its link busy, and the follower learns of no decision.
+#[test]
+fn the_controller_continues_alone_if_it_cannot_call_its_partner() {
+    let outcome = play(start(54, true), |world| {
+        world.warm_up()?;
+        let controller = world.brokers[0].member().expect("a running broker");
+        assert!(controller.cluster.metadata.is_controller());
+        world.inflict(Fault::CannotCall {
+            broker: 0,
+            peer: Some(1),
+        });
+        world.longest_gap(GAP_MAX_MS + 1_000, GAP_MAX_MS)
+    });
+    outcome.unwrap();
+}
+
 #[test]
 fn slow_replication_slows_writes_and_keeps_the_leaders() {
     let outcome = play(start(1, false), |world| {
