@@ -20,6 +20,8 @@ THROTTLED_BYTES = 13_000
 SLOW_SYNC_MS = 250
 # Only their own timeouts free clients from a silent broker. librdkafka's is the longest, with 60 s.
 SILENCE_SECONDS = 70
+# kafkajs looks for a new coordinator only after six attempts of 5 s and a restart. With its random backoffs that takes up to 80 s.
+COORDINATOR_SEARCH_SECONDS = 50
 
 
 def nothing(trial: Trial) -> None:
@@ -175,5 +177,5 @@ EVENTS = {event.name: event for event in (
     Event("leader-hung", "Hung leader", hang_leader, elects=True, extra_seconds=SILENCE_SECONDS),
     Event("host-vanished", "Vanished host", lose_leaders_host, elects=True, extra_seconds=SILENCE_SECONDS),
     Event("leader-killed", "Killed leader", kill_leader, elects=True, is_fault=True),
-    Event("coordinator-killed", "Killed coordinator", kill_coordinator, is_fault=True),
+    Event("coordinator-killed", "Killed coordinator", kill_coordinator, is_fault=True, extra_seconds=COORDINATOR_SEARCH_SECONDS),
 )}
