@@ -123,10 +123,11 @@ where
             .sender
             .get_or_insert_with(|| CatchUpSender::new(link, term(&request)));
         sender.next_index = Some(first_index(&request));
-        sender.check_purge().map_err(pacing_failed)?;
-        if !self.has_sent
-            && let Some(result) = find_held_entries(peer, &request, was_rejected).await?
-        {
+        // A stream's first request ignores a pending purge. Only its response ends openraft's backoff, which a snapshot
+        // does not, so purges that are more frequent than the retries would end every stream before it began.
+        if self.has_sent {
+            sender.check_purge().map_err(pacing_failed)?;
+        } else if let Some(result) = find_held_entries(peer, &request, was_rejected).await? {
             return Ok(Prepared::Answered(result));
         }
         let members = link.progress.members();
