@@ -196,7 +196,11 @@ impl ScriptedCluster {
     }
 
     pub fn throttle(&mut self, bytes_per_second: u64) {
-        let change = setting(LEARNER_THROTTLE, bytes_per_second);
+        self.alter_brokers(LEARNER_THROTTLE, bytes_per_second);
+    }
+
+    pub fn alter_brokers(&mut self, name: &str, value: u64) {
+        let change = setting(name, value);
         self.call(0, |member| async move {
             member
                 .cluster

@@ -261,6 +261,22 @@ fn a_copy_ends_although_retention_outruns_its_throttle() {
 }
 
 #[test]
+fn a_follower_that_lacked_space_returns_although_retention_outruns_its_retries() {
+    let mut cluster = ScriptedCluster::start(3);
+    let orders = cluster.create("orders", 1, &[0, 1, 2]);
+    // The log holds two seconds of records, and loses a segment several times between two retries.
+    cluster.alter_brokers("storage.retention_check_interval_ms", 300);
+    cluster.alter_topic("orders", "retention.bytes", 4 * MB);
+    cluster.produce(&orders, 100_000, 50);
+    cluster.exhaust_disk(2);
+    cluster.wait("the ISR to shrink", 30_000, |c| !c.is_in_sync(2, &orders));
+    cluster.advance(6_000);
+
+    cluster.world.brokers[2].resize_disk(DISK_BYTES);
+    cluster.wait_in_sync(2, &orders, 15_000);
+}
+
+#[test]
 fn the_throttle_covers_the_first_message_of_a_copy() {
     let mut cluster = ScriptedCluster::start(2);
     let orders = cluster.create("orders", 1, &[0]);
