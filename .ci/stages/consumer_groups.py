@@ -154,10 +154,12 @@ class Scenario:
         port = self.wait("the group has a coordinator", lambda: groups.coordinator(self.ports, self.name))
         self.brokers[self.ports.index(port)].kill()
 
-    def kill_broker(self, turn: int) -> None:
+    def kill_broker(self, turn: int, is_safe_for_kafka: Callable[[], bool] = lambda: True) -> None:
         """The coordinator on even turns, and each broker in rotation on odd ones. A lone broker is restarted at once."""
         # After Kafka's restart, librdkafka can send a stored but unacknowledged batch again in a new epoch, which duplicates it.
         with self.feeder.paused() if self.options.kafka and self.feeder else contextlib.nullcontext():
+            if self.options.kafka:
+                self.wait("Kafka can be killed", is_safe_for_kafka)
             if turn % 2 == 0:
                 self.kill_coordinator()
             else:
@@ -336,10 +338,14 @@ def copier_sigkill(s: Scenario) -> None:
     def wait_copied(before: int) -> None:
         s.wait("the copier commits more records", lambda: sum(s.committed()) >= before + 100)
 
+    def all_markers_written() -> bool:
+        """Kafka 4.3 skips the markers of partitions without a leader, as a lone broker's are after a crash. That transaction then hangs for ever."""
+        return s.committed() == feeder.end_offsets() and len(read_committed(s, copy)) >= feeder.sent
+
     copier = start()
     for turn in range(20 if s.options.full else 2):
         if not s.options.kafka or turn % 5 == 0:
-            s.kill_broker(turn)
+            s.kill_broker(turn, is_safe_for_kafka=all_markers_written)
         wait_copied(feeder.sent)
         s.kill(copier)
         s.restart_brokers()
