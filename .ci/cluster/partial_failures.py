@@ -12,6 +12,7 @@ import recovery
 from catalogue import scenario
 from day import Day
 from harness.report import DEADLINE, until
+from harness.wire import METADATA, Connection, array, string
 from network import both_ways
 from processes import Node
 from two_replicas import own_disks, wait_replicated
@@ -103,6 +104,30 @@ def assert_survives(day: Day, victim: Node) -> None:
     until(PROGRESS_WITHIN, "the metadata takes a write", lambda: day.logctl(*write, refused=True, asked=asked), pause=0.5)
 
 
+def leaders_and_epochs(broker: Node) -> dict[int, tuple[int, int]]:
+    """Each partition's leader and leader epoch in this broker's Metadata response."""
+    def partition() -> tuple[int, tuple[int, int]]:
+        _, index, leader, epoch = (r.number(form) for form in "hiii")
+        for _ in ("replicas", "isr", "offline"):
+            r.array(lambda: r.number("i"))
+        return index, (leader, epoch)
+    with Connection(broker.port, host=broker.host) as connection:
+        r = connection.call_raw(METADATA, 7, array([string(TOPIC)]) + b"\0")
+    r.number("i"), r.array(lambda: (r.number("i"), r.string(), r.number("i"), r.string())), r.string(), r.number("i")
+    [(*_, partitions)] = r.array(lambda: (r.number("h"), r.string(), r.number("b"), r.array(partition)))
+    return dict(partitions)
+
+
+def assert_same_leaders(day: Day) -> None:
+    """librdkafka ignores an older leader epoch, and asks the same broker again. So one stale broker can stall it."""
+    named: list[dict[int, tuple[int, int]]] = []
+
+    def agree() -> bool:
+        named[:] = map(leaders_and_epochs, day.brokers)
+        return bool(named[0]) and all(leaders == named[0] for leaders in named)
+    until(PROGRESS_WITHIN, lambda: f"all brokers name the same leaders and epochs: {named}", agree, pause=0.2)
+
+
 def assert_recovers(day: Day) -> None:
     day.heal()
     assert_progress(day)
@@ -127,6 +152,7 @@ def block_outbound(day: Day, victim: Node, peers: list[Node]) -> None:
     day.note(f"{victim.name} cannot connect to {', '.join(peer.name for peer in peers)}")
     day.network.block_connections({(victim.index, peer.index) for peer in peers})
     assert_survives(day, victim)
+    assert_same_leaders(day)
     assert_recovers(day)
 
 

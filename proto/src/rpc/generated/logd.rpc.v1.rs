@@ -433,7 +433,7 @@ pub struct StandbyResponse {
     #[prost(bool, tag = "1")]
     pub loading: bool,
 }
-/// Asks what a broker that the sender cannot reach has claimed to lead. The response is Leaders. From feature level 9.
+/// Asks what a broker has claimed to lead, if its link with the sender has failed. The response is Leaders. From feature level 9.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClaimsRequest {
     #[prost(int32, tag = "1")]
