@@ -124,7 +124,8 @@ def assert_same_leaders(day: Day) -> None:
 
     def agree() -> bool:
         named[:] = map(leaders_and_epochs, day.brokers)
-        return bool(named[0]) and all(leaders == named[0] for leaders in named)
+        is_led = min((leader for leader, _ in named[0].values()), default=-1) >= 0
+        return is_led and all(leaders == named[0] for leaders in named)
     until(PROGRESS_WITHIN, lambda: f"all brokers name the same leaders and epochs: {named}", agree, pause=0.2)
 
 

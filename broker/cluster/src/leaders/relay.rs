@@ -7,9 +7,11 @@ use super::manager::LeadershipManager;
 use crate::metadata::level::FeatureLevel;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
+use logd_replication::peers::PeerStates;
 use logd_replication::raft::DiskId;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,24 +21,33 @@ impl LeadershipManager {
     pub(crate) async fn fetch_relayed_claims(self: Arc<Self>) {
         let mut peer_states = self.detector.subscribe();
         loop {
-            let peers = match peer_states.wait_for(|all| !all.is_empty()).await {
-                Ok(all) => all.clone(),
-                Err(_) => return,
-            };
-            for (&disk, state) in &peers {
-                let source = if state.is_dead() {
-                    self.detector.peer_that_reaches(disk)
-                } else {
-                    // Heartbeats come over the peer's own connections, as its claims do.
-                    let is_silent = state.is_alive() && !self.detector.has_heartbeat_from(disk);
-                    is_silent.then_some(disk)
-                };
-                if let Some(source) = source {
-                    self.fetch_claims_of(disk, source).await;
+            let peers = peer_states.borrow_and_update().clone();
+            let sources = self.claim_sources(&peers);
+            if sources.is_empty() {
+                // Missing heartbeats wake nobody.
+                if let Ok(Err(_)) = timeout(POLL_INTERVAL, peer_states.changed()).await {
+                    return;
                 }
+                continue;
             }
-            tokio::time::sleep(self.registry.pause(POLL_INTERVAL)).await;
+            for (leader, source) in sources {
+                self.fetch_claims_of(leader, source).await;
+            }
+            sleep(self.registry.pause(POLL_INTERVAL)).await;
         }
+    }
+
+    /// The peers whose announcements may not arrive, each with the peer to ask for them.
+    fn claim_sources(&self, peer_states: &PeerStates) -> Vec<(DiskId, DiskId)> {
+        let sources = peer_states.iter().filter_map(|(&disk, state)| {
+            if state.is_dead() {
+                return Some((disk, self.detector.peer_that_reaches(disk)?));
+            }
+            // Heartbeats come over the peer's own connections, as its announcements do.
+            let is_silent = state.is_alive() && !self.detector.has_heartbeat_from(disk);
+            is_silent.then_some((disk, disk))
+        });
+        sources.collect()
     }
 
     async fn fetch_claims_of(&self, leader: DiskId, source: DiskId) -> Option<()> {
