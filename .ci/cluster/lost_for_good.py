@@ -36,7 +36,7 @@ def goes_on(day, lost, nodes):
     day.wait(3)
 
 
-@scenario(brokers=(3,), beside=2)
+@scenario(brokers=(3,), beside=2, patient=True)
 def majority_lost_for_good(day):
     """Two brokers lose their disks for good; an operator has what is left go on, and what the third one lacked stays lost."""
     holders = day.cluster.holders(TOPIC)[0]
@@ -48,7 +48,7 @@ def majority_lost_for_good(day):
     goes_on(day, lost, nodes)
 
 
-@scenario(brokers=(3,))
+@scenario(brokers=(3,), patient=True)
 def metadata_lost_for_good(day):
     """Two of three brokers lose their disks for good, and the metadata its majority; an operator has all go on from the third."""
     third = day.chance.choice(day.brokers)

@@ -147,6 +147,8 @@ class Workload:
             # Longer than the longest timeout of a record, so that every outcome is reported.
             flush_until = time.monotonic() + timeout_ms / 1000 + 5
             with self.fatal_where_data_is_lost(fatal):
+                if fatal.is_set():  # records that librdkafka has left in its queue would delay the next producer until they time out
+                    producer.purge()
                 while producer.flush(1) and time.monotonic() < flush_until and not self.abandoned:
                     pass
             if self.stopping.is_set():
