@@ -15,8 +15,10 @@ use calls::{Call, Coverage, History, Model};
 use futures_util::FutureExt;
 use logd::cluster::{MirrorState, MirrorTopic};
 use logd::partition::{MirrorPhase, Partition};
+use parking_lot::Mutex;
 use source::Source;
 use std::collections::BTreeSet;
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
@@ -28,6 +30,8 @@ struct Scenario {
     models: Vec<Arc<Model>>,
     /// What each broker's metadata says.
     phases: [MirrorPhase; BROKERS],
+    /// The phases as of the last tick, for the calls.
+    believed: [Arc<Mutex<MirrorPhase>>; BROKERS],
     /// The broker to which all leaders transfer their partitions.
     preferred_leader: Option<usize>,
     /// By partition: how far consumers read each replica from its log start.
@@ -64,6 +68,7 @@ impl Scenario {
             models: (0..PARTITIONS).map(model).collect(),
             rng,
             phases: [MirrorPhase::ReadOnly; BROKERS],
+            believed: std::array::from_fn(|_| Arc::new(MirrorPhase::ReadOnly.into())),
             preferred_leader: None,
             scan_ends: vec![0; PARTITIONS as usize],
             ignores_position,
@@ -168,6 +173,7 @@ impl Scenario {
                     .partition(partition)
                     .filter(|_| !host.is_paused(self.world.now))
                 {
+                    *self.believed[broker].lock() = self.phases[broker];
                     replica.mirror().set_phase(Some(self.phases[broker]));
                     self.check_offsets(&replica)
                         .map_err(|why| format!("p{partition} on broker {broker}: {why}"))?;
@@ -241,11 +247,11 @@ impl Scenario {
             .filter(|to| *to != broker);
         let call = Call {
             broker,
-            replica,
+            replica: replica.clone(),
             model: model.clone(),
             rng: self.rng.fork(),
         };
-        let task = match (self.rng.range(0..100), successor) {
+        let mut task = match (self.rng.range(0..100), successor) {
             (0..20, _) if writes => call.mirror(self.ignores_position).boxed(),
             (20..25, _) if writes => call.produce().boxed(),
             (29, _) => call.consume(self.scan_ends[index]).boxed(),
@@ -256,6 +262,12 @@ impl Scenario {
             }),
             _ => return,
         };
+        // The reconciler resets the phase to the metadata's between two ticks. A real broker's never goes back from `Promoted`.
+        let phase = self.believed[broker].clone();
+        let task = poll_fn(move |context| {
+            replica.mirror().set_phase(Some(*phase.lock()));
+            task.poll_unpin(context)
+        });
         let process = self.world.brokers[broker]
             .process
             .as_ref()
