@@ -17,7 +17,7 @@ use super::metadata::command::{BrokerInfo, Command, Duty, Refusal};
 use super::metadata::features::Told;
 use super::metadata::level::FeatureLevel;
 use super::metadata::state::ClusterState;
-use super::metadata_client::{MetadataClient, propose_locally};
+use super::metadata_client::MetadataClient;
 use super::reassignment::voters::{
     Step, leave_joint, metadata_voters, missing_metadata_voters, next_step, spread_over_racks,
 };
@@ -127,17 +127,13 @@ impl Controller {
 
     /// Raises the cluster's feature level as soon as every broker understands the next one.
     pub(super) async fn raise_feature_level(&self) {
-        let view = self.metadata.view();
-        let Some(command) = view.next_level(
-            self.feature_level_limit(&view),
-            &self.supported_levels(&view),
-        ) else {
-            return;
+        // `admits` need not be asked: the command is decided from the same state, and from who is connected.
+        let next = |view: &ClusterState| {
+            view.next_level(self.feature_level_limit(view), &self.supported_levels(view))
         };
-        // `admits` need not be asked: the command was decided from the same state, and from who is
-        // connected.
-        match propose_locally(&self.metadata.group, &command).await {
-            Ok(()) => {
+        match self.metadata.append_with_current_settings(next).await {
+            Ok(false) => {}
+            Ok(true) => {
                 let level = self.metadata.view().features;
                 info!(%level, "the cluster's feature level is raised; a downgrade to a release without this level is no longer possible");
             }
@@ -147,13 +143,12 @@ impl Controller {
 
     /// Raises a new cluster to this build's level. No downgrade was ever possible, so nothing is logged.
     pub(super) async fn set_initial_feature_level(&self) {
+        let next =
+            |view: &ClusterState| view.next_level(self.feature_level_limit(view), &BTreeMap::new());
         for _ in 0..INITIAL_LEVEL_ATTEMPTS {
-            let view = self.metadata.view();
-            let next = view.next_level(self.feature_level_limit(&view), &BTreeMap::new());
-            let Some(command) = next else { return };
-            match propose_locally(&self.metadata.group, &command).await {
+            match self.metadata.append_with_current_settings(next).await {
                 Err(CommandError::Refused(Refusal::OtherBrokers)) => {}
-                Ok(()) => return,
+                Ok(_) => return,
                 Err(error) => return debug!(%error, "raising the feature level postponed"),
             }
         }

@@ -7,7 +7,8 @@ use super::command_error::CommandError;
 use super::identity::BrokerIdentity;
 use super::lineage::{Lineage, MetadataSuperseded};
 use super::metadata::command::{
-    Answer, BrokerInfo, Command, Duty, MoveRefusal, PRODUCER_ID_BLOCK, Refusal, UNASSIGNED,
+    Answer, BrokerInfo, Command, Duty, MoveRefusal, PRODUCER_ID_BLOCK, Refusal, RemoteCommand,
+    UNASSIGNED,
 };
 use super::metadata::level::{AboveLevel, FeatureLevel};
 use super::metadata::machine::{Metadata, Outgrown, View, encode};
@@ -21,13 +22,14 @@ use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{self as rpc, ProposeRequest, ProposeResponse};
 use logd_replication::peers::{PeerAddress, PeerClient, Peers, RpcError};
-use logd_replication::raft::{DiskId, Group, Pending, Proposal, ProposeError};
+use logd_replication::raft::{DiskId, Group, Outcome, Pending, Proposal, ProposeError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tracing::{debug, warn};
 
 /// How long a start waits for the metadata group, and a proposal for its answer.
@@ -84,6 +86,9 @@ pub struct MetadataClient {
     /// The brokers whose removal may be in the log, but is not applied. Locked from a command's check until it is
     /// queued, so that no removal comes between the two.
     removing: tokio::sync::Mutex<Vec<i32>>,
+    /// Shared by the changes of broker settings that may be in the log, but are not applied. One of them may hold the
+    /// feature level, so the level's rise is decided and queued under the exclusive lock.
+    settings_changes: Arc<RwLock<()>>,
 }
 
 impl MetadataClient {
@@ -108,6 +113,7 @@ impl MetadataClient {
             settings,
             compaction_error: Mutex::default(),
             removing: tokio::sync::Mutex::default(),
+            settings_changes: Arc::default(),
         }
     }
 
@@ -396,7 +402,11 @@ impl MetadataClient {
                 let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, appending).await;
                 outcome.unwrap_or(Err(ProposeError::Unknown))
             }
-            Ok(()) => append(&self.group, payload).await,
+            Ok(()) => {
+                let unapplied = self.lock_if_changes_settings(command).await;
+                let pending = self.group.propose(Proposal::data(payload, 1, -1)).await?;
+                await_answer(release_when_resolved(unapplied, pending)).await
+            }
             Err(why) if role.serving => {
                 Ok((Answer::Refused(Refusal::AboveLevel(why)), state.applied))
             }
@@ -437,10 +447,46 @@ impl MetadataClient {
                 removing.push(*node);
             }
         }
+        let unapplied = self.lock_if_changes_settings(command).await;
         let proposal = Proposal::data(payload, 1, -1);
         let pending = self.group.propose_in_term(proposal, role.term).await?;
         drop(removing);
-        await_answer(pending).await
+        await_answer(release_when_resolved(unapplied, pending)).await
+    }
+
+    async fn lock_if_changes_settings(
+        &self,
+        command: &Command,
+    ) -> Option<OwnedRwLockReadGuard<()>> {
+        match command {
+            Command::AlterBrokers(_) | Command::Remote(RemoteCommand::Restore { .. }) => {
+                Some(self.settings_changes.clone().read_owned().await)
+            }
+            _ => None,
+        }
+    }
+
+    /// Appends the command that `decide` derives from a state with every change of broker settings that precedes it in the
+    /// log. Returns `false` if there is no such command, or if this broker is not the controller.
+    pub(super) async fn append_with_current_settings(
+        &self,
+        decide: impl Fn(&ClusterState) -> Option<Command>,
+    ) -> Result<bool, CommandError> {
+        if decide(&self.view()).is_none() {
+            return Ok(false);
+        }
+        let exclusive = tokio::time::timeout(QUORUM_TIMEOUT, self.settings_changes.write()).await;
+        let exclusive = exclusive.map_err(|_| ProposeError::Unknown)?;
+        // Read the role first: once it says that we lead, earlier terms' entries are applied.
+        let role = self.group.role();
+        let Some(command) = decide(&self.view()).filter(|_| role.serving) else {
+            return Ok(false);
+        };
+        let payload = encode(&command).map_err(|e| ProposeError::Stopped(e.to_string()))?;
+        let proposal = Proposal::data(payload, 1, -1);
+        let pending = self.group.propose_in_term(proposal, role.term).await?;
+        drop(exclusive);
+        without_output(await_answer(pending).await?.0).map(|()| true)
     }
 
     /// The level at which operators hold the cluster; 0 if they set nothing.
@@ -672,7 +718,8 @@ pub(super) async fn propose_locally(
     command: &Command,
 ) -> Result<(), CommandError> {
     let payload = encode(command).map_err(|e| ProposeError::Stopped(e.to_string()))?;
-    without_output(append(group, payload).await?.0)
+    let pending = group.propose(Proposal::data(payload, 1, -1)).await?;
+    without_output(await_answer(pending).await?.0)
 }
 
 fn without_output(answer: Answer) -> Result<(), CommandError> {
@@ -692,11 +739,25 @@ fn error_of(answer: Answer) -> CommandError {
     }
 }
 
-async fn append(group: &Group<Metadata>, payload: Bytes) -> Result<(Answer, u64), ProposeError> {
-    await_answer(group.propose(Proposal::data(payload, 1, -1)).await?).await
+/// Holds the lock until the entry is applied or discarded, also if the caller stops waiting.
+fn release_when_resolved(
+    lock: Option<OwnedRwLockReadGuard<()>>,
+    pending: Pending,
+) -> BoxFuture<'static, Result<Outcome, ProposeError>> {
+    let Some(lock) = lock else {
+        return Box::pin(pending);
+    };
+    let resolved = tokio::spawn(async move {
+        let outcome = pending.await;
+        drop(lock);
+        outcome
+    });
+    Box::pin(async { resolved.await.unwrap_or(Err(ProposeError::Unknown)) })
 }
 
-async fn await_answer(pending: Pending) -> Result<(Answer, u64), ProposeError> {
+async fn await_answer(
+    pending: impl Future<Output = Result<Outcome, ProposeError>>,
+) -> Result<(Answer, u64), ProposeError> {
     let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, pending)
         .await
         .map_err(|_| ProposeError::Unknown)??;

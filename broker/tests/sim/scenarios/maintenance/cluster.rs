@@ -24,7 +24,7 @@ pub struct ScriptedCluster {
     pub consumers: Option<RackConsumers>,
 }
 
-fn setting(name: &str, value: u64) -> Alteration {
+pub fn setting(name: &str, value: u64) -> Alteration {
     Alteration {
         replace: false,
         changes: [(name.into(), ConfigChange::Set(value.to_string()))].into(),

@@ -4,6 +4,7 @@ mod cluster;
 mod lasting_faults;
 mod restarts;
 mod transfers;
+mod upgrades;
 
 use crate::harness::broker::DISK_BYTES;
 use cluster::ScriptedCluster;
