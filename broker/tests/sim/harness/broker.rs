@@ -17,6 +17,7 @@ use logd::config::start::{Config, load};
 use logd::node::{BrokerEnvironment, Member};
 use logd::partition::Partition;
 use logd::peers::Connector;
+use logd::raft::Members;
 use logd_proto::Uuid;
 use logd_storage::vfs::{Fault, SimFs, Vfs};
 use logd_storage::{Disk, DiskOptions, DiskTuning, Log, OpenError, Pump, Space};
@@ -27,6 +28,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::runtime::EnterGuard;
 use tokio::sync::oneshot;
 
 pub const ROOT: &str = "/data";
@@ -387,5 +389,16 @@ impl Broker {
         self.member()?
             .registry
             .get(&Uuid::from_bytes(key.topic), key.partition as i32)
+    }
+
+    /// Outside this guard, tokio's clock is the real one, and a result that depends on it does not follow from the seed.
+    pub fn enter_runtime(&self) -> Option<EnterGuard<'_>> {
+        Some(self.process.as_ref()?.runtime.enter())
+    }
+
+    /// Asking a leader for its members also updates its ISR, by the clock.
+    pub fn members(&self, partition: u32) -> Option<Members> {
+        let _runtime = self.enter_runtime();
+        Some(self.partition(partition)?.raft().members())
     }
 }

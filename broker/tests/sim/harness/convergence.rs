@@ -118,12 +118,13 @@ impl World {
             state.features
         );
         for (
-            Broker { number, .. },
+            broker @ Broker { number, .. },
             Member {
                 cluster, settings, ..
             },
         ) in self.members()
         {
+            let _runtime = broker.enter_runtime();
             ensure!(
                 cluster.view().applied == state.applied,
                 "broker {number} has old metadata"
@@ -161,14 +162,16 @@ impl World {
         let mut leaders = self.members().filter_map(|(broker, member)| {
             Some((
                 member.cluster.node_id(),
+                broker,
                 broker
                     .partition(partition)
                     .filter(|replica| replica.leadership().serving)?,
             ))
         });
-        let (node, leader) = leaders.next().context("it has no leader")?;
+        let (node, host, leader) = leaders.next().context("it has no leader")?;
         ensure!(leaders.next().is_none(), "it has two leaders");
-        let (members, expected) = (leader.raft().members(), leader.offsets());
+        let members = host.members(partition).context("its leader is gone")?;
+        let expected = leader.offsets();
         ensure!(
             members.voters == disks && members.learners.is_empty() && !members.changing,
             "it belongs on {disks:?}: {members:?}"

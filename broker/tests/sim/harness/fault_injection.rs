@@ -154,7 +154,7 @@ impl World {
         let Some((replica, log)) = victim.partition(partition).zip(victim.log(partition)) else {
             return;
         };
-        let voters = replica.raft().members().voters;
+        let voters = victim.members(partition).unwrap_or_default().voters;
         let replicas = self
             .brokers
             .iter()

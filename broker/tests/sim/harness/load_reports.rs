@@ -30,8 +30,8 @@ impl World {
                 ..BrokerLoad::default()
             };
             for to in running().filter(|to| !self.net.cut[from.number][to.number]) {
-                if let (Some(process), Some(member)) = (&to.process, to.member()) {
-                    let _clock = process.runtime.enter();
+                if let Some(member) = to.member() {
+                    let _runtime = to.enter_runtime();
                     member
                         .cluster
                         .load

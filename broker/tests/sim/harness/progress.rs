@@ -29,9 +29,10 @@ impl World {
 
     /// The newest membership, if a majority of its voters run with intact replicas and free space.
     fn healthy_members(&self, partition: u32) -> Option<Members> {
-        let replicas = self.brokers.iter().filter_map(|b| b.partition(partition));
-        let members = replicas
-            .map(|replica| replica.raft().members())
+        let members = self
+            .brokers
+            .iter()
+            .filter_map(|broker| broker.members(partition))
             .max_by_key(|members| (members.named_at, members.applied))?;
         let is_healthy = |disk: &u64| {
             self.ready_broker(*disk)
@@ -76,11 +77,10 @@ impl World {
                         false => original.len(),
                     };
                     if live_voters >= needed
-                        && let Some(leader) = self
+                        && let Some(members) = self
                             .serving_leader(*partition)
-                            .and_then(|b| b.partition(*partition))
+                            .and_then(|b| b.members(*partition))
                     {
-                        let members = leader.raft().members();
                         due.retain(|node| {
                             live(node).is_some_and(|b| !members.is_caught_up(b.disk_id))
                         });
@@ -169,11 +169,7 @@ impl SpaceSample {
             .filter(|space| space.total_bytes == broker.disk_bytes)?;
         let learners = world.tracked().into_iter().filter_map(|partition| {
             let replica = broker.partition(partition)?;
-            let members = world
-                .serving_leader(partition)?
-                .partition(partition)?
-                .raft()
-                .members();
+            let members = world.serving_leader(partition)?.members(partition)?;
             (members.learners.contains(&broker.disk_id) && !members.is_in_sync(broker.disk_id))
                 .then(|| (partition, replica.size_bytes()))
         });

@@ -92,9 +92,7 @@ impl Scenario {
         self.assign(&[newest])?;
         let has_moved = |world: &World, partition| {
             let only = BTreeSet::from([world.brokers[newest].disk_id]);
-            let members = world.brokers[newest]
-                .partition(partition)
-                .map(|replica| replica.raft().members());
+            let members = world.brokers[newest].members(partition);
             members.is_some_and(|now| now.voters == only && !now.changing)
                 && (remains == Remains::Log || world.brokers[released].log(partition).is_none())
         };

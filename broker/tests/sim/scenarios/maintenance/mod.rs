@@ -337,8 +337,7 @@ fn a_redirected_move_stops_copying_to_its_first_target() {
     for target in [1, 2] {
         cluster.reassign(&orders, &[0, target]);
         cluster.wait("the target to be the only learner", 5_000, |c| {
-            let leader = c.broker(0).partition(orders.start).unwrap();
-            leader.raft().members().learners == [c.broker(target).disk_id].into()
+            c.broker(0).members(orders.start).unwrap().learners == [c.broker(target).disk_id].into()
         });
     }
 }
