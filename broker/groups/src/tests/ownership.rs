@@ -25,6 +25,9 @@ struct Client {
     id: Name,
     epoch: i32,
     owned: Vec<i32>,
+    /// What its last JoinGroup request said that it owns. The leader withholds these from other members until it joins again,
+    /// even if it has dropped them meanwhile.
+    claimed: Vec<i32>,
     /// Received and not yet applied.
     next: Option<Vec<i32>>,
     must_rejoin: bool,
@@ -62,7 +65,7 @@ impl Client {
 
     fn poll(&mut self, world: &mut World) {
         if let Some(next) = self.next.take() {
-            self.must_rejoin = self.owned.iter().any(|index| !next.contains(index));
+            self.must_rejoin = self.claimed.iter().any(|index| !next.contains(index));
             self.owned = next;
         }
         let outcome = match self.pending.take() {
@@ -95,6 +98,7 @@ impl Client {
                 world.send(self.heartbeat(self.epoch)),
             ));
         } else if self.must_rejoin || self.epoch == 0 {
+            self.claimed = self.owned.clone();
             self.pending = Some(PendingResponse::Join(
                 world.join(cooperative(&self.id, self.owned.clone())),
             ));
