@@ -38,7 +38,7 @@ class Expectation:
 
     def allows(self, result: Result) -> bool:
         if self.outcome == UNSTABLE:
-            return result.outcome in (PASSED, FAILED)
+            return result.outcome == PASSED or (result.outcome == FAILED and self.message in result.detail)
         return result.outcome == self.outcome and self.message in result.detail
 
 
