@@ -29,6 +29,7 @@ mod first;
 mod inflate;
 mod marker;
 mod pack;
+mod portable;
 mod recompress;
 mod records;
 mod retain;

@@ -7,7 +7,7 @@
 
 use std::io::{self, BufRead, BufReader};
 
-use super::compression::{Gunzip, Unlz4, Unzstd, gunzip, unlz4, unzstd};
+use super::compression::{Gunzip, Unlz4, Unzstd, gunzip, lz4, unlz4, unzstd};
 use super::{Compression, CompressionError, snappy};
 
 /// Small enough to stay in a processor's cache, large enough to hold many records.
@@ -59,6 +59,8 @@ pub(super) struct Inflating<'a> {
     bytes: usize,
     ended: bool,
     wanted: Wanted<'a>,
+    /// The LZ4 blocks that are still to be checked. Each piece is the content of one.
+    unchecked: Option<lz4::Blocks<'a>>,
 }
 
 impl<'a> Inflating<'a> {
@@ -83,7 +85,21 @@ impl<'a> Inflating<'a> {
             bytes: 0,
             ended: false,
             wanted,
+            unchecked: None,
         })
+    }
+
+    /// As [`open`](Self::open), but an LZ4 block that Java's clients cannot decode is an error.
+    pub fn open_strictly(
+        codec: Compression,
+        input: &'a [u8],
+        wanted: Wanted<'a>,
+    ) -> Result<Inflating<'a>, CompressionError> {
+        let mut inflating = Inflating::open(codec, input, wanted)?;
+        if codec == Compression::Lz4 {
+            inflating.unchecked = lz4::Blocks::new(input);
+        }
+        Ok(inflating)
     }
 
     /// What is left of the current piece, or the next one; nothing at the end.
@@ -109,8 +125,16 @@ impl<'a> Inflating<'a> {
         }
         self.ended = true;
         let codec = self.codec;
-        let piece = self.source.piece();
-        self.left = piece.map_err(|error| codec.malformed(error))?.len();
+        let piece = self
+            .source
+            .piece()
+            .map_err(|error| codec.malformed(error))?;
+        if let Some(blocks) = &mut self.unchecked
+            && !blocks.next_is_sound(piece)
+        {
+            return Err(codec.malformed("a block's last match is too close to its end"));
+        }
+        self.left = piece.len();
         self.bytes = self.bytes.saturating_add(self.left);
         // Uncompressed records are in memory already.
         if codec != Compression::None && !(self.wanted)(self.bytes) {

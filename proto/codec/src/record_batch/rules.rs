@@ -8,7 +8,7 @@
 use super::inflate::{Inflating, Wanted};
 use super::records::opened;
 use super::scratch::with_decompressed;
-use super::{Compression, HEADER_BYTES, NONE, Passed, RecordStream, RecordsError};
+use super::{Compression, HEADER_BYTES, NONE, Passed, RecordStream, RecordsError, portable};
 use crate::ErrorCode;
 
 /// The most refused records that are named; a batch with more is not checked to its end.
@@ -37,7 +37,8 @@ pub struct RecordsSummary {
 }
 
 /// Checks every record of a batch whose header [`super::validate`] accepted: well-formed, numbered
-/// from zero without gaps, timestamps in bounds, keys where they are needed. `wanted` is asked while the records
+/// from zero without gaps, timestamps in bounds, keys where they are needed, and compressed in a way that Java's
+/// clients can read. `wanted` is asked while the records
 /// are decompressed, with the bytes so far.
 ///
 /// # Errors
@@ -51,13 +52,15 @@ pub fn validate_records(
     let (header, codec) = opened(batch)?;
     let body = batch.get(HEADER_BYTES..header.size()).unwrap_or_default();
     let check = |codec, body: &[u8]| {
-        let bytes = Inflating::open(codec, body, wanted)?;
+        let bytes = Inflating::open_strictly(codec, body, wanted)?;
         check_all(RecordStream::new(header, bytes), rules)
     };
     let at_once = with_decompressed(codec, body, |records| {
         wanted(records.len()).then(|| check(Compression::None, records))
     });
-    at_once.flatten().unwrap_or_else(|| check(codec, body))
+    let summary = at_once.flatten().unwrap_or_else(|| check(codec, body))?;
+    portable::check(codec, body).map_err(|reason| RecordsError::Malformed { index: 0, reason })?;
+    Ok(summary)
 }
 
 fn check_all(

@@ -3,6 +3,8 @@
 //!
 //! Output buffers are overwritten rather than cleared, so only what is added to a reused one is zeroed.
 
+mod ending;
+
 use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
 use twox_hash::XxHash32;
 
@@ -12,6 +14,9 @@ pub(super) const MAGIC: &[u8; 4] = &[0x04, 0x22, 0x4d, 0x18];
 const INDEPENDENT_BLOCKS: u8 = 0x60;
 const CONTENT_SIZE: u8 = 0x08;
 const CONTENT_CHECKSUM: u8 = 0x04;
+/// Clear if blocks are linked.
+const INDEPENDENT: u8 = 0x20;
+const BLOCK_CHECKSUMS: u8 = 0x10;
 
 /// The magic number, independent blocks without checksums, 64 KiB blocks, and the header's checksum.
 const HEADER: &[u8] = &[0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
@@ -54,7 +59,7 @@ pub(super) fn encode<'a>(input: &[u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u
 struct FrameDescriptor {
     block_bytes: usize,
     content_bytes: Option<u64>,
-    has_checksum: bool,
+    flags: u8,
 }
 
 impl FrameDescriptor {
@@ -80,20 +85,83 @@ impl FrameDescriptor {
         let parsed = Self {
             block_bytes,
             content_bytes,
-            has_checksum: flags & CONTENT_CHECKSUM != 0,
+            flags,
         };
-        (flags & !(CONTENT_SIZE | CONTENT_CHECKSUM) == INDEPENDENT_BLOCKS)
-            .then_some((parsed, blocks))
+        Some((parsed, blocks))
+    }
+
+    fn is_usual(&self) -> bool {
+        self.flags & !(CONTENT_SIZE | CONTENT_CHECKSUM) == INDEPENDENT_BLOCKS
+    }
+
+    /// The length of a checksum that the frame has if `flag` is set.
+    fn checksum_bytes(&self, flag: u8) -> usize {
+        match self.flags & flag {
+            0 => 0,
+            _ => size_of::<u32>(),
+        }
     }
 
     /// Whether the content has the declared size, and `trailer` is exactly its checksum, if it has one.
     fn matches(&self, content: &[u8], trailer: &[u8]) -> bool {
         let has_size = |bytes| bytes == content.len() as u64;
         self.content_bytes.is_none_or(has_size)
-            && match self.has_checksum {
+            && match self.flags & CONTENT_CHECKSUM != 0 {
                 true => trailer == XxHash32::oneshot(0, content).to_le_bytes(),
                 false => trailer.is_empty(),
             }
+    }
+}
+
+/// The blocks of a frame, as Java's clients find them, without decoding them.
+pub(in crate::record_batch) struct Blocks<'a> {
+    descriptor: FrameDescriptor,
+    rest: &'a [u8],
+}
+
+enum Block<'a> {
+    Compressed(&'a [u8]),
+    Stored,
+    End,
+}
+
+impl<'a> Blocks<'a> {
+    pub fn new(frame: &'a [u8]) -> Option<Self> {
+        let (descriptor, rest) = FrameDescriptor::parse(frame)?;
+        Some(Self { descriptor, rest })
+    }
+
+    pub fn are_linked(&self) -> bool {
+        self.descriptor.flags & INDEPENDENT == 0
+    }
+
+    /// Whether the frame is complete.
+    pub fn reach_the_end(mut self) -> bool {
+        std::iter::from_fn(|| self.next()).any(|block| matches!(block, Block::End))
+    }
+
+    /// Whether the next block, which was decoded to `content`, ends as LZ4's format demands.
+    pub fn next_is_sound(&mut self, content: &[u8]) -> bool {
+        match self.next() {
+            Some(Block::Compressed(block)) => {
+                ending::is_sound(block, content, self.descriptor.block_bytes)
+            }
+            _ => true,
+        }
+    }
+
+    /// `None` if the frame is cut short.
+    fn next(&mut self) -> Option<Block<'a>> {
+        let (length, rest) = self.rest.split_first_chunk()?;
+        let length = u32::from_le_bytes(*length);
+        let (bytes, rest) = rest.split_at_checked((length & !UNCOMPRESSED) as usize)?;
+        let (block, checksum) = match length & UNCOMPRESSED {
+            _ if bytes.is_empty() => (Block::End, CONTENT_CHECKSUM),
+            0 => (Block::Compressed(bytes), BLOCK_CHECKSUMS),
+            _ => (Block::Stored, BLOCK_CHECKSUMS),
+        };
+        self.rest = rest.get(self.descriptor.checksum_bytes(checksum)..)?;
+        Some(block)
     }
 }
 
@@ -104,7 +172,8 @@ pub(in crate::record_batch) fn decode(
     limit: usize,
     buffer: &mut Vec<u8>,
 ) -> Option<usize> {
-    let ((descriptor, mut rest), mut end) = (FrameDescriptor::parse(frame)?, 0);
+    let usual = FrameDescriptor::parse(frame).filter(|(descriptor, _)| descriptor.is_usual());
+    let ((descriptor, mut rest), mut end) = (usual?, 0);
     loop {
         let (length, body) = rest.split_first_chunk()?;
         if *length == END_MARK {
@@ -115,7 +184,10 @@ pub(in crate::record_batch) fn decode(
         let room = descriptor.block_bytes.min(limit.checked_sub(end)?);
         let bytes = if length & UNCOMPRESSED == 0 {
             let room = room.min(block.len().saturating_mul(EXPANSION_MAX));
-            decompress_into(block, grown(buffer, end, room)?).ok()?
+            let output = grown(buffer, end, room)?;
+            let bytes = decompress_into(block, output).ok()?;
+            ending::is_sound(block, output.get(..bytes)?, descriptor.block_bytes)
+                .then_some(bytes)?
         } else {
             grown(buffer, end, room.min(block.len()))?
                 .get_mut(..block.len())?
