@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::conversion::{Conversion, Framing, too_slow};
+use crate::conversion::{AvroJson, Conversion, Encoding, Framing, Rejection, too_slow};
 use crate::error::{Error, one_line};
 #[cfg(feature = "formats")]
-use crate::formats::{check_encoding_cost, decoding, encoding};
+use crate::formats::{check_encoding_cost, decoding, encoding, has_avro_bytes};
 use crate::prefix;
 use crate::schema::{Format, Schema};
 
@@ -62,10 +62,11 @@ impl Decoder {
 }
 
 pub struct Encoder {
-    encode: Conversion,
+    encode: Encoding,
     name: String,
     schema_id: Option<u32>,
     validates: bool,
+    has_avro_bytes: bool,
     has_timed_out: AtomicBool,
 }
 
@@ -84,7 +85,9 @@ impl Encoder {
         let is_json = schema.format == Format::JsonSchema;
         let encode = match is_json && !validate {
             // Decoding JSON only removes its white space.
-            true => decoding(schema, message),
+            true => decoding(schema, message).map(|compact| -> Encoding {
+                Box::new(move |json, _, framing, out| Ok(compact(json, framing, out)?))
+            }),
             false => encoding(schema, message),
         };
         Ok(Encoder {
@@ -92,6 +95,7 @@ impl Encoder {
             name: schema.describe(),
             schema_id: schema.id,
             validates: is_json && validate,
+            has_avro_bytes: has_avro_bytes(schema),
             has_timed_out: AtomicBool::new(false),
         })
     }
@@ -110,24 +114,39 @@ impl Encoder {
         self.schema_id.is_some()
     }
 
-    /// Encodes JSON as a key or value, which has a prefix if the schema is from a registry.
+    /// Whether the schema has Avro's bytes, fixed types or decimals, whose strings depend on the [`AvroJson`].
+    pub fn has_avro_bytes(&self) -> bool {
+        self.has_avro_bytes
+    }
+
+    /// Like [`Encoder::encode_as`], for JSON of unknown origin.
     pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+        self.encode_as(json, None)
+            .map_err(|rejection| rejection.reason)
+    }
+
+    /// Encodes JSON as a key or value, which has a prefix if the schema is from a registry. Without a `form`, Avro is read
+    /// as [`AvroJson::Logctl`], and refused if it may be another value in the standard form.
+    pub fn encode_as(&self, json: &[u8], form: Option<AvroJson>) -> Result<Vec<u8>, Rejection> {
         let (mut bytes, mut framing) = (Vec::new(), Framing::Bare);
         if let Some(id) = self.schema_id {
             prefix::write(id, &mut bytes);
             framing = Framing::Prefixed;
         }
-        match (self.encode)(json, framing, &mut bytes) {
-            Ok(()) => Ok(bytes),
-            Err(why) if why == too_slow() => {
+        let Err(rejection) = (self.encode)(json, form, framing, &mut bytes) else {
+            return Ok(bytes);
+        };
+        let verb = match rejection.reason == too_slow() {
+            true => {
                 self.has_timed_out.store(true, Ordering::Relaxed);
-                Err(one_line(format!(
-                    "cannot be checked with {}: {why}",
-                    self.name
-                )))
+                "cannot be checked with"
             }
-            Err(why) => Err(one_line(format!("does not fit {}: {why}", self.name))),
-        }
+            false => "does not fit",
+        };
+        Err(Rejection {
+            reason: one_line(format!("{verb} {}: {}", self.name, rejection.reason)),
+            ..rejection
+        })
     }
 }
 
@@ -162,7 +181,14 @@ fn decoding(_: &Schema, _: Option<&str>) -> Result<Conversion, String> {
 }
 
 #[cfg(not(feature = "formats"))]
-use decoding as encoding;
+fn encoding(_: &Schema, _: Option<&str>) -> Result<Encoding, String> {
+    Err(NO_FORMATS.to_owned())
+}
+
+#[cfg(not(feature = "formats"))]
+fn has_avro_bytes(_: &Schema) -> bool {
+    false
+}
 
 #[cfg(not(feature = "formats"))]
 fn check_encoding_cost(_: &Schema, _: &[u8]) -> Result<(), String> {

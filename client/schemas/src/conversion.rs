@@ -14,6 +14,52 @@ pub(crate) fn too_slow() -> String {
 pub(crate) type Conversion =
     Box<dyn Fn(&[u8], Framing, &mut Vec<u8>) -> Result<(), String> + Send + Sync>;
 
+/// Like [`Conversion`], for JSON. Only Avro has several forms of that.
+pub(crate) type Encoding = Box<
+    dyn Fn(&[u8], Option<AvroJson>, Framing, &mut Vec<u8>) -> Result<(), Rejection> + Send + Sync,
+>;
+
+/// The two ways to write Avro as JSON. The same string means other bytes in each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AvroJson {
+    /// What a [`crate::Decoder`] writes: bytes in base64, and decimals in digits.
+    Logctl,
+    /// The JSON encoding of Avro's specification: one character for each byte, also of a decimal.
+    Standard,
+}
+
+/// Why JSON was not encoded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rejection {
+    pub reason: String,
+    /// No [`AvroJson`] was named, and the JSON is valid in the standard one. The rest of its input may then be too.
+    pub may_be_standard_avro: bool,
+}
+
+impl From<String> for Rejection {
+    fn from(reason: String) -> Rejection {
+        Rejection {
+            reason,
+            may_be_standard_avro: false,
+        }
+    }
+}
+
+impl From<&str> for Rejection {
+    fn from(reason: &str) -> Rejection {
+        reason.to_owned().into()
+    }
+}
+
+impl Rejection {
+    /// Puts the start of a sentence before the reason.
+    #[must_use]
+    pub fn after(self, start: &str) -> Rejection {
+        let reason = format!("{start} {}", self.reason);
+        Rejection { reason, ..self }
+    }
+}
+
 /// Whether the data follows a registry's prefix. If so, a Protobuf message starts with its message indexes, and Avro's
 /// `bytes` have no length at the top level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

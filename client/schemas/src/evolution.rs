@@ -1,4 +1,4 @@
-//! The checks of a registration, for a client that plans one. Without the feature `formats`, they fail.
+//! The checks of a registration, for a client that plans one or compares registries. Without the feature `formats`, they fail.
 
 use crate::error::Error;
 use crate::schema::Schema;
@@ -28,6 +28,22 @@ pub fn incompatibilities(reader: &Schema, writer: &Schema) -> Result<Vec<String>
         Ok::<_, Error>(reprinted.unwrap_or(parsed))
     };
     Ok(as_stored(reader)?.incompatibilities(&as_stored(writer)?))
+}
+
+/// A text that is equal for schemas that read the same bytes as the same values, however they are spelled.
+#[cfg(feature = "formats")]
+pub fn identity(schema: &Schema) -> Result<String, Error> {
+    let references = schema.references.iter();
+    let mut texts = Vec::from_iter(references.map(|it| [it.name.as_str(), it.text.as_str()]));
+    texts.sort_unstable();
+    let own = crate::ParsedSchema::parse(schema)?.identity();
+    texts.push([schema.format.name(), own.as_str()]);
+    Ok(texts.concat().join("\0"))
+}
+
+#[cfg(not(feature = "formats"))]
+pub fn identity(schema: &Schema) -> Result<String, Error> {
+    validate(schema).map(|()| String::new())
 }
 
 #[cfg(not(feature = "formats"))]

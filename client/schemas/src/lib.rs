@@ -17,6 +17,7 @@ mod registry;
 mod schema;
 
 pub use codec::{Decoded, Decoder, Encoder, encode_bounded};
+pub use conversion::{AvroJson, Rejection};
 pub use error::Error;
 #[cfg(feature = "formats")]
 pub use formats::{ParsedSchema, check_readable_by_java};

@@ -14,7 +14,7 @@ mod sorting;
 pub use parsed::ParsedSchema;
 pub use protobuf::check_readable_by_java;
 
-use crate::conversion::Conversion;
+use crate::conversion::{Conversion, Encoding};
 use crate::schema::{Format, Schema};
 
 pub(crate) fn decoding(schema: &Schema, message: Option<&str>) -> Result<Conversion, String> {
@@ -32,25 +32,31 @@ pub(crate) fn decoding(schema: &Schema, message: Option<&str>) -> Result<Convers
     })
 }
 
-pub(crate) fn encoding(schema: &Schema, message: Option<&str>) -> Result<Conversion, String> {
+pub(crate) fn encoding(schema: &Schema, message: Option<&str>) -> Result<Encoding, String> {
     check_message(schema, message)?;
     Ok(match schema.format {
         Format::Avro => {
             let schema = avro::AvroSchema::parse(schema)?;
-            Box::new(move |json, framing, out| avro::encode(&schema, json, framing, out))
+            Box::new(move |json, form, framing, out| {
+                avro::encode(&schema, json, form, framing, out)
+            })
         }
         Format::Protobuf => {
             let messages = protobuf::Messages::compile(schema, message)?;
-            Box::new(move |json, framing, out| messages.encode(json, framing, out))
+            Box::new(move |json, _, framing, out| Ok(messages.encode(json, framing, out)?))
         }
         Format::JsonSchema => {
             let validator = json_schema::Validator::compile(schema)?;
-            Box::new(move |json, _, out| {
+            Box::new(move |json, _, _, out| {
                 validator.validate(json)?;
-                json::compact(json, out)
+                Ok(json::compact(json, out)?)
             })
         }
     })
+}
+
+pub(crate) fn has_avro_bytes(schema: &Schema) -> bool {
+    schema.format == Format::Avro && avro::AvroSchema::parse(schema).is_ok_and(|it| it.has_bytes())
 }
 
 pub(crate) fn check_encoding_cost(schema: &Schema, json: &[u8]) -> Result<(), String> {

@@ -203,6 +203,35 @@ impl Registry {
         })
     }
 
+    /// The schema with this ID and its references, without the cache. `subject` is as for [`Registry::decoder`].
+    pub fn schema<'a>(&'a self, id: u32, subject: &'a str) -> BoxFuture<'a, Result<Schema, Error>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.timeout;
+            let document = self.fetch_id(id, subject, deadline).await?;
+            let mut schema = document.schema(id)?;
+            let referenced = &mut Cache::default();
+            self.resolve(document.links(subject), &mut schema, referenced, deadline)
+                .await?;
+            Ok(schema)
+        })
+    }
+
+    async fn fetch_id(&self, id: u32, subject: &str, deadline: Instant) -> Result<Document, Error> {
+        let by_id = |subject| Resource::Id { id, subject };
+        match self.fetch(&by_id(Some(subject.to_owned())), deadline).await {
+            // Subjects can be named after their records, and some registries then refuse the topic's.
+            Err(first @ (Error::NotFound(_) | Error::Forbidden(_))) => {
+                let fetched = self.fetch(&by_id(None), deadline).await;
+                fetched.map_err(|second| match (first, second) {
+                    // The first names the subject.
+                    (first @ Error::Forbidden(_), Error::Forbidden(_)) => first,
+                    (_, second) => second,
+                })
+            }
+            fetched => fetched,
+        }
+    }
+
     /// Returns the decoder, and the size of its schema.
     async fn compile(
         &self,
@@ -211,19 +240,7 @@ impl Registry {
         referenced: &mut Cache<Resource, Arc<Document>>,
         deadline: Instant,
     ) -> Result<(Arc<Decoder>, usize), Error> {
-        let by_id = |subject| Resource::Id { id, subject };
-        let document = match self.fetch(&by_id(Some(subject.to_owned())), deadline).await {
-            // Subjects can be named after their records, and some registries then refuse the topic's.
-            Err(first @ (Error::NotFound(_) | Error::Forbidden(_))) => {
-                let fetched = self.fetch(&by_id(None), deadline).await;
-                fetched.map_err(|second| match (first, second) {
-                    // The first names the subject.
-                    (first @ Error::Forbidden(_), Error::Forbidden(_)) => first,
-                    (_, second) => second,
-                })?
-            }
-            fetched => fetched?,
-        };
+        let document = self.fetch_id(id, subject, deadline).await?;
         let mut schema = document.schema(id)?;
         // JSON is decoded without its schema.
         if schema.format != Format::JsonSchema {

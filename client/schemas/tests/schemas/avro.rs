@@ -1,6 +1,6 @@
 //! Avro's types as JSON.
 
-use logd_schemas::{Decoder, Encoder, Format, Schema};
+use logd_schemas::{AvroJson, Decoder, Encoder, Format, Schema};
 
 use crate::support::{Codec, PREFIX, assert_fails, avro, rejection, schema};
 
@@ -131,6 +131,89 @@ fn input_may_use_other_forms() {
         (r#"["int","long"]"#, "4294967296", r#"{"long":4294967296}"#),
     ] {
         assert_eq!(avro(text).round_trip(json), canonical);
+    }
+}
+
+const AMOUNT: &str = r#"["null",{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}]"#;
+
+#[test]
+fn the_standard_encoding_is_read_on_request_and_refused_otherwise() {
+    let nested_maps = r#"["null",{"type":"map","values":{"type":"map","values":"int"}}]"#;
+    for (text, json, shown) in [
+        (AMOUNT, r#"{"bytes":"\u0004\u00d2"}"#, r#""12.34""#),
+        (AMOUNT, r#"{"bytes":"09"}"#, r#""123.45""#),
+        (AMOUNT, r#"{"bytes":"1.50"}"#, r#""8251118.56""#),
+        (PRICE, r#""22""#, r#""128.50""#),
+        (r#""bytes""#, r#""test""#, r#""dGVzdA==""#),
+        (r#""bytes""#, r#""YQ==""#, r#""WVE9PQ==""#),
+        (
+            r#"{"type":"fixed","name":"F","size":4}"#,
+            r#""test""#,
+            r#""dGVzdA==""#,
+        ),
+        (
+            VARIABLE_SCALE,
+            r#"{"scale":1,"value":"AAAA"}"#,
+            r#""109479558.5""#,
+        ),
+        (nested_maps, r#"{"map":{}}"#, "{}"),
+    ] {
+        let codec = avro(text);
+        let data = codec.encode_as(json, Some(AvroJson::Standard)).unwrap();
+        assert_eq!(codec.decode(&data).unwrap(), shown, "{text} {json}");
+        let rejection = codec.encode_as(json, None).unwrap_err();
+        assert!(rejection.may_be_standard_avro, "{json}: {rejection:?}");
+        assert!(!rejection.reason.contains("an object"), "{rejection:?}");
+        let in_console =
+            logd_schemas::encode_bounded(&schema(Format::Avro, text, &[]), None, json.as_bytes());
+        assert_eq!(in_console, Err(rejection.reason));
+    }
+    for (json, reason) in [
+        (r#""12.34""#, "a type of the union"),
+        (r#"{"bytes":"12.34"}"#, "up to 9 digits"),
+        (r#"{"bytes":""}"#, "found 0 bytes"),
+        (r#"{"bytes":"€"}"#, "up to U+00FF"),
+    ] {
+        let encoded = avro(AMOUNT).encode_as(json, Some(AvroJson::Standard));
+        assert_fails(encoded.map_err(|rejection| rejection.reason), reason);
+    }
+}
+
+#[test]
+fn json_with_one_plausible_meaning_needs_no_form() {
+    let bytes_or_map = r#"["bytes",{"type":"map","values":"string"}]"#;
+    for (text, json, shown) in [
+        (AMOUNT, r#""9""#, r#""9.00""#),
+        (AMOUNT, r#"{"bytes":9}"#, r#""9.00""#),
+        (AMOUNT, r#"{"bytes":"12.34"}"#, r#""12.34""#),
+        (PRICE, r#""1.50""#, r#""1.50""#),
+        (r#""bytes""#, r#""""#, r#""""#),
+        (r#""bytes""#, r#"{"base64":"test"}"#, r#""test""#),
+        (r#"["null","bytes"]"#, r#""test""#, r#""test""#),
+        (r#"["null","string"]"#, r#"{"string":"a"}"#, r#""a""#),
+        (
+            bytes_or_map,
+            r#"{"base64":"test"}"#,
+            r#"{"map":{"base64":"test"}}"#,
+        ),
+    ] {
+        let codec = avro(text);
+        let data = codec.encode_as(json, None).unwrap();
+        assert_eq!(codec.decode(&data).unwrap(), shown, "{text} {json}");
+    }
+}
+
+#[test]
+fn no_amount_in_the_standard_encoding_becomes_another() {
+    let codec = avro(PRICE);
+    for cents in i16::MIN..=i16::MAX {
+        let bytes = cents.to_be_bytes();
+        let json = serde_json::json!(String::from_iter(bytes.map(char::from))).to_string();
+        assert!(codec.encode_as(&json, None).is_err(), "{json}");
+        assert_eq!(
+            codec.encode_as(&json, Some(AvroJson::Standard)).unwrap(),
+            bytes
+        );
     }
 }
 
@@ -273,7 +356,10 @@ fn bytes_without_a_prefix_have_their_length() {
     };
     let (json, decoder) = (br#""YWI=""#, Decoder::new(&file, None).unwrap());
     assert_eq!(
-        Encoder::new(&file, None).unwrap().encode(json).unwrap(),
+        Encoder::new(&file, None)
+            .unwrap()
+            .encode_as(json, Some(AvroJson::Logctl))
+            .unwrap(),
         b"\x04ab"
     );
     for bytes in [&b"\x04ab"[..], b"\0\0\0\0\x07ab"] {

@@ -1,6 +1,8 @@
 //! Schemas and records for the tests.
 
-use logd_schemas::{Decoder, Encoder, Format, ParsedSchema, Reference, Schema};
+use logd_schemas::{
+    AvroJson, Decoder, Encoder, Format, ParsedSchema, Reference, Rejection, Schema,
+};
 
 /// The prefix of schema 7.
 pub const PREFIX: &[u8] = &[0, 0, 0, 0, 7];
@@ -54,7 +56,12 @@ impl Codec {
     }
 
     pub fn encode(&self, json: &str) -> Result<Vec<u8>, String> {
-        let bytes = self.encoder.encode(json.as_bytes())?;
+        self.encode_as(json, Some(AvroJson::Logctl))
+            .map_err(|rejection| rejection.reason)
+    }
+
+    pub fn encode_as(&self, json: &str, form: Option<AvroJson>) -> Result<Vec<u8>, Rejection> {
+        let bytes = self.encoder.encode_as(json.as_bytes(), form)?;
         Ok(bytes.strip_prefix(PREFIX).unwrap().to_vec())
     }
 

@@ -1,5 +1,7 @@
 //! Encodes JSON as Avro. The library's serializer chooses a union's branch by static names, which a schema that is
 //! loaded at run time does not have.
+//!
+//! The standard form is read only on request, because nearly every mistyped decimal is valid in it.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -8,19 +10,60 @@ use super::super::decimal::{Decimal, whole_float};
 use super::super::json::{self, Json};
 use super::schema::{AvroSchema, DecimalType, Field, Kind, Type};
 use super::time::Time;
-use crate::conversion::Framing;
+use crate::conversion::{AvroJson, Framing, Rejection};
 use crate::limits::{DEPTH_MAX, ENCODED_VALUES_MAX, JSON_BYTES_MAX};
 
 /// Trying the branches of nested unions can take exponential time.
 const STEPS_MAX: usize = 4 * ENCODED_VALUES_MAX;
 
+const AMBIGUOUS: &str = "it is ambiguous, because it is another value in Avro's standard JSON encoding. Write bytes as \
+                         {\"base64\": \"...\"}, and a decimal as a number";
+
 pub(in crate::formats) fn encode(
     schema: &AvroSchema,
     json: &[u8],
+    form: Option<AvroJson>,
     framing: Framing,
     out: &mut Vec<u8>,
-) -> Result<(), String> {
+) -> Result<(), Rejection> {
     let json = Json::parse(json, ENCODED_VALUES_MAX)?;
+    let write = |form, out: &mut Vec<u8>| write_root(schema, &json, form, framing, out);
+    let start = out.len();
+    let written = write(form.unwrap_or(AvroJson::Logctl), out);
+    if form.is_some() || written.as_ref().is_ok_and(|signs| !signs.are_doubtful()) {
+        return Ok(written.map(drop)?);
+    }
+    let mut standard = Vec::new();
+    if write(AvroJson::Standard, &mut standard).is_err() {
+        return Ok(written.map(drop)?);
+    }
+    let reason = match written {
+        Ok(_) if out[start..] == standard[..] => return Ok(()),
+        Ok(_) => AMBIGUOUS.to_owned(),
+        Err(why) => why,
+    };
+    Err(Rejection {
+        reason,
+        may_be_standard_avro: true,
+    })
+}
+
+fn write_root(
+    schema: &AvroSchema,
+    json: &Json,
+    form: AvroJson,
+    framing: Framing,
+    out: &mut Vec<u8>,
+) -> Result<Signs, String> {
+    let mut writer = Writer {
+        types: &schema.types,
+        is_standard: form == AvroJson::Standard,
+        out,
+        steps: 0,
+        refused_floats: 0,
+        exceeded: None,
+        signs: Signs::default(),
+    };
     if let (
         Kind::Bytes {
             size: None,
@@ -29,22 +72,34 @@ pub(in crate::formats) fn encode(
         Framing::Prefixed,
     ) = (&schema.types[0].kind, framing)
     {
-        out.extend(binary(&json, None, *decimal, false)?);
-        return Ok(());
+        let bytes = writer.binary(json, None, *decimal, Context::default())?;
+        writer.out.extend(bytes);
+        return Ok(writer.signs);
     }
-    let mut writer = Writer {
-        types: &schema.types,
-        out,
-        steps: 0,
-        refused_floats: 0,
-        exceeded: None,
-    };
-    let written = writer.write(0, &json, Context::default());
+    let written = writer.write(0, json, Context::default());
     match (writer.exceeded, written) {
         (Some(limit), _) => Err(limit),
-        (None, Ok(())) => Ok(()),
+        (None, Ok(())) => Ok(writer.signs),
         (None, Err(Mismatch { path, why })) if path.is_empty() => Err(why),
         (None, Err(Mismatch { path, why })) => Err(format!("at {path}: {why}")),
+    }
+}
+
+/// What was seen in JSON that was read in logctl's form.
+#[derive(Clone, Copy, Default)]
+struct Signs {
+    /// A string or a union that the standard form may read as another value.
+    has_ambiguous_value: bool,
+    /// A decimal with a point and all digits of its scale, as decoding writes it. The bytes of fewer than one in 100,000
+    /// numbers spell such a text, so it is doubted only beside another sign.
+    has_printed_decimal: bool,
+    /// `{"TYPE": value}` for an optional value, which only the standard form requires.
+    has_optional_tag: bool,
+}
+
+impl Signs {
+    fn are_doubtful(self) -> bool {
+        self.has_ambiguous_value || (self.has_printed_decimal && self.has_optional_tag)
     }
 }
 
@@ -80,12 +135,15 @@ struct Context {
 
 struct Writer<'a> {
     types: &'a [Type],
+    /// Whether the JSON is [`AvroJson::Standard`].
+    is_standard: bool,
     out: &'a mut Vec<u8>,
     steps: usize,
     /// How often an integer was refused only because of [`Context::is_strict`].
     refused_floats: usize,
     /// Once a limit is exceeded, no other branch of a union is tried.
     exceeded: Option<String>,
+    signs: Signs,
 }
 
 impl Writer<'_> {
@@ -110,7 +168,7 @@ impl Writer<'_> {
             (Kind::Double, _) => self.out.extend(float(json, f64::is_finite)?.to_le_bytes()),
             (Kind::String, Json::String(text)) => self.bytes(text.as_bytes()),
             (Kind::Bytes { size, decimal }, _) => {
-                let bytes = binary(json, *size, *decimal, context.is_default)?;
+                let bytes = self.binary(json, *size, *decimal, context)?;
                 match size {
                     Some(_) => self.out.extend(bytes),
                     None => self.bytes(&bytes),
@@ -142,7 +200,7 @@ impl Writer<'_> {
             (Kind::Record(fields) | Kind::VariableScaleDecimal(fields), Json::Object(entries)) => {
                 self.record(fields, entries, context)?;
             }
-            (Kind::VariableScaleDecimal(_), _) => {
+            (Kind::VariableScaleDecimal(_), _) if !self.is_standard => {
                 let decimal = json.text().and_then(Decimal::parse);
                 let decimal = decimal.ok_or_else(|| unexpected("a decimal", json))?;
                 self.long(decimal.scale.into());
@@ -186,7 +244,7 @@ impl Writer<'_> {
                 self.refused_floats += usize::from(context.is_strict);
                 (!context.is_strict).then_some(number)
             }),
-            Json::String(text) => time?.parse(text),
+            Json::String(text) if !self.is_standard => time?.parse(text),
             _ => None,
         }
     }
@@ -252,11 +310,21 @@ impl Writer<'_> {
             }
             _ => None,
         };
+        if self.is_standard && !context.is_default && *json != Json::Null {
+            let wrong = || unexpected("null or {\"TYPE\": value} with a type of the union", json);
+            let (position, value) = named.ok_or_else(wrong)?;
+            let start = self.out.len();
+            self.length(position);
+            let written = self.write(branches[position], value, context);
+            return written.inspect_err(|_| self.out.truncate(start));
+        }
         let has_double = branches
             .iter()
             .any(|i| matches!(types[*i].kind, Kind::Double));
         let may_fit = |position: &usize| match &types[branches[*position]].kind {
             Kind::Float if has_double && loses_digits_as_float(json) => false,
+            // Among several types, `{"base64": ..}` is a map or a record.
+            Kind::Bytes { .. } if is_tagged && matches!(json, Json::Object(_)) => false,
             kind => matches!(kind, Kind::Null) == matches!(json, Json::Null),
         };
         let plain = (0..branches.len()).filter(may_fit).map(|at| (at, json));
@@ -269,8 +337,14 @@ impl Writer<'_> {
         let (start, mut first_mismatch) = (self.out.len(), None);
         for (position, value) in first.into_iter().chain(plain).chain(last) {
             self.length(position);
+            let is_named = !std::ptr::eq(value, json);
             match self.write(branches[position], value, context) {
-                Ok(()) => return Ok(()),
+                Ok(()) => {
+                    self.signs.has_optional_tag |= is_named && !is_tagged;
+                    self.signs.has_ambiguous_value |= !is_named && named.is_some();
+                    return Ok(());
+                }
+                Err(mismatch) if is_named => first_mismatch = Some(mismatch),
                 Err(mismatch) => first_mismatch = first_mismatch.or(Some(mismatch)),
             }
             self.out.truncate(start);
@@ -280,6 +354,37 @@ impl Writer<'_> {
             _ => {
                 let names = Vec::from_iter(branches.iter().map(|i| types[*i].name.as_str()));
                 Err(unexpected(&names.join(" or "), json).into())
+            }
+        }
+    }
+
+    /// The content of a bytes or fixed type.
+    fn binary(
+        &mut self,
+        json: &Json,
+        size: Option<usize>,
+        decimal: Option<DecimalType>,
+        context: Context,
+    ) -> Result<Vec<u8>, String> {
+        match (json, decimal) {
+            (Json::String(_), _) if context.is_default => latin1(json, size),
+            (_, Some(decimal)) if self.is_standard && !context.is_default => {
+                check_precision(latin1(json, size)?, decimal)
+            }
+            (_, None) if self.is_standard => latin1(json, size),
+            (_, Some(decimal)) => {
+                match json.as_str() {
+                    Some(text) if is_printed(text, decimal) => {
+                        self.signs.has_printed_decimal = true
+                    }
+                    Some(_) => self.signs.has_ambiguous_value = true,
+                    None => {}
+                }
+                unscaled(json, size, decimal)
+            }
+            (_, None) => {
+                self.signs.has_ambiguous_value |= size.is_none() && json.as_str().is_some();
+                from_base64(json, size)
             }
         }
     }
@@ -343,23 +448,55 @@ fn loses_digits_as_float(json: &Json) -> bool {
     shown.and_then(|shown| shown.parse::<f64>()) != digits.parse::<f64>()
 }
 
-/// The content of a bytes or fixed type.
-fn binary(
-    json: &Json,
-    size: Option<usize>,
-    decimal: Option<DecimalType>,
-    is_default: bool,
-) -> Result<Vec<u8>, String> {
-    let bytes = match (json, decimal) {
-        (Json::String(text), _) if is_default => text.chars().map(|c| c.try_into().ok()).collect(),
-        (_, Some(decimal)) => return unscaled(json, size, decimal),
-        (Json::String(text), None) => BASE64.decode(text).ok(),
-        _ => None,
+/// A string, or `{"base64": string}`, which the standard form cannot be mistaken for.
+fn from_base64(json: &Json, size: Option<usize>) -> Result<Vec<u8>, String> {
+    let text = match json {
+        Json::Object(entries) if entries.len() == 1 => json.get("base64").unwrap_or(json),
+        _ => json,
     };
-    let bytes = bytes.filter(|bytes: &Vec<u8>| size.is_none_or(|size| size == bytes.len()));
+    let bytes = text.as_str().and_then(|text| BASE64.decode(text).ok());
+    sized(bytes, size, "in base64", text)
+}
+
+fn latin1(json: &Json, size: Option<usize>) -> Result<Vec<u8>, String> {
+    let bytes = json
+        .as_str()
+        .and_then(|text| text.chars().map(|c| u8::try_from(c).ok()).collect());
+    sized(bytes, size, "as characters up to U+00FF", json)
+}
+
+fn sized(
+    bytes: Option<Vec<u8>>,
+    size: Option<usize>,
+    notation: &str,
+    json: &Json,
+) -> Result<Vec<u8>, String> {
+    let bytes = bytes.filter(|bytes| size.is_none_or(|size| size == bytes.len()));
     bytes.ok_or_else(|| match size {
-        Some(size) => unexpected(&format!("{size} bytes in base64"), json),
-        None => unexpected("bytes in base64", json),
+        Some(size) => unexpected(&format!("{size} bytes {notation}"), json),
+        None => unexpected(&format!("bytes {notation}"), json),
+    })
+}
+
+fn check_precision(bytes: Vec<u8>, of: DecimalType) -> Result<Vec<u8>, String> {
+    let decimal = Decimal::from_bytes(&bytes, of.scale)?;
+    match !bytes.is_empty() && decimal.precision() <= of.precision {
+        true => Ok(bytes),
+        false => Err(format!(
+            "expected the bytes of a decimal with up to {} digits, found {} bytes that mean {:.60}",
+            of.precision,
+            bytes.len(),
+            decimal.to_string()
+        )),
+    }
+}
+
+fn is_printed(text: &str, of: DecimalType) -> bool {
+    text.split_once('.').is_some_and(|(whole, fraction)| {
+        whole.ends_with(|c: char| c.is_ascii_digit())
+            && of.scale > 0
+            && fraction.len() == of.scale.unsigned_abs() as usize
+            && fraction.bytes().all(|byte| byte.is_ascii_digit())
     })
 }
 

@@ -100,6 +100,11 @@ impl AvroSchema {
         let plain = parsed.freeze().map_err(|error| error.to_string())?;
         Ok(AvroSchema { types, plain })
     }
+
+    pub fn has_bytes(&self) -> bool {
+        let is_bytes = |it: &Type| matches!(it.kind, Kind::Bytes { .. });
+        self.types.iter().any(is_bytes)
+    }
 }
 
 /// The library visits the types recursively, in this order. A union adds a level here, but none in JSON.
