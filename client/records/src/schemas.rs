@@ -1,4 +1,5 @@
-//! The options that say where schemas come from, for `consume`, `tail` and `produce`.
+//! The options that say where schemas come from, for `consume`, `tail` and `produce`, and the hash by which a dump
+//! names a schema.
 
 use std::path::PathBuf;
 
@@ -6,7 +7,9 @@ use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::Failure;
 use logctl_common::registry::RegistryOptions;
-use logd_schemas::Registry;
+use logd_schemas::{Error, Registry, evolution};
+
+use crate::etag::Md5;
 
 pub(crate) const HEADING: &str = "Schemas";
 
@@ -39,4 +42,35 @@ impl SchemaOptions {
             Err(error) => Err(Failure::usage(error.to_string())),
         }
     }
+}
+
+/// Each has a subject of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Part {
+    Key,
+    Value,
+}
+
+impl Part {
+    pub fn name(self) -> &'static str {
+        match self {
+            Part::Key => "key",
+            Part::Value => "value",
+        }
+    }
+
+    pub fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", self.name())
+    }
+}
+
+/// Equal in all registries that have the same schema under this ID. Dumps store it, so it must not change.
+pub(crate) async fn schema_hash(
+    registry: &Registry,
+    id: u32,
+    subject: &str,
+) -> Result<String, Error> {
+    let identity = evolution::identity(&registry.schema(id, subject).await?)?;
+    let digest = Md5::digest(identity.as_bytes());
+    Ok(format!("{:032x}", u128::from_be_bytes(digest)))
 }

@@ -149,7 +149,7 @@ impl Topic<'_> {
         let (broker, begun) = (self.broker, Instant::now());
         broker.runtime.block_on(self.write(16));
         while self
-            .read("consume", "")
+            .read("consume", "--uncommitted")
             .iter()
             .any(|record| record.offset == 0)
         {
@@ -249,7 +249,7 @@ impl Topic<'_> {
         };
         let (flag, isolation) = match committed_only {
             true => ("--committed", "committed"),
-            false => ("", ""),
+            false => ("--uncommitted", ""),
         };
         for (options, expected) in [
             (format!("--offset -{count}"), &last),
@@ -268,11 +268,10 @@ impl Topic<'_> {
             let found = positions(&self.read("consume", &options));
             compare(format!("consume {options}"), found, expected);
         }
-        if !committed_only {
-            let found = positions(&self.read("tail", &format!("-n {count}")));
-            let expected = newest(full.iter().filter(|it| is_last(it)), count);
-            compare(format!("tail -n {count}"), found, &expected);
-        }
+        let tail = format!("-n {count} {}", if committed_only { "" } else { flag });
+        let found = positions(&self.read("tail", &tail));
+        let expected = newest(full.iter().filter(|it| is_last(it)), count);
+        compare(format!("tail {tail}"), found, &expected);
         for (query, expected) in [
             (format!("from=-{count}"), &last),
             (format!("from=-{count}&order=newest"), &earlier),
@@ -333,7 +332,11 @@ fn every_selection_equals_a_filter_over_a_full_read() {
         topic.generate();
         // Reading committed records comes first, because it waits for the last markers.
         for committed_only in [true, false].repeat(2) {
-            let flag = if committed_only { "--committed" } else { "" };
+            let flag = if committed_only {
+                "--committed"
+            } else {
+                "--uncommitted"
+            };
             loop {
                 let full = topic.read("consume", flag);
                 let wrong = topic.wrong_selections(&full, committed_only);

@@ -43,6 +43,22 @@ fn committed(broker: &Broker, topic: &str) -> Vec<String> {
     read.code(0).out.lines().map(str::to_owned).collect()
 }
 
+/// Runs a command until it reports an open transaction. On a busy machine, a request can miss its timeout first.
+fn with_short_timeout(broker: &Broker, line: &str) -> Ended {
+    let words = Vec::from_iter(line.split(' ').chain(["--timeout", "1s"]));
+    let begun = Instant::now();
+    loop {
+        let ended = broker.run(&words);
+        if ended.err.contains("a transaction is still open") {
+            return ended;
+        }
+        assert!(
+            ended.code != Some(0) && begun.elapsed() < PATIENCE,
+            "{ended:?}"
+        );
+    }
+}
+
 #[test]
 fn records_and_offsets_are_committed_together_or_not_at_all() {
     let broker = Broker::start();
@@ -97,7 +113,7 @@ fn records_and_offsets_are_committed_together_or_not_at_all() {
         .collect();
     copies.sort_unstable();
     assert!(copies.into_iter().eq(0..300), "each one once");
-    let all = broker.run(&["consume", "out", "-e", "-q"]);
+    let all = broker.run(&["consume", "out", "-e", "-q", "--uncommitted"]);
     assert!(
         all.code(0).out.lines().count() > 300,
         "the aborted ones too"
@@ -105,11 +121,10 @@ fn records_and_offsets_are_committed_together_or_not_at_all() {
 }
 
 #[test]
-fn a_dump_warns_of_uncommitted_records_and_counts_leave_out_markers() {
+fn a_dump_has_only_committed_records_and_fails_at_an_open_transaction() {
     let broker = Broker::start();
     broker.run(&["topic", "create", "pay"]).code(0);
     let run = |line: &str| broker.run(&Vec::from_iter(line.split(' ')));
-    let warning = "hint: pass --committed";
     wait_for(async {
         let client = client(&broker).await;
         let producer = client.producer().transactional("till").timeout(PATIENCE);
@@ -125,7 +140,19 @@ fn a_dump_warns_of_uncommitted_records_and_counts_leave_out_markers() {
 
         let transaction = producer.begin().await.expect("a transaction");
         send(&transaction, "pay", "third").await;
-        run("consume pay -e -o json").code(0).says(warning);
+        for line in [
+            "consume pay -e",
+            "consume pay --until 5",
+            "consume pay -e -g blocked",
+            "tail pay -e",
+        ] {
+            let blocked = with_short_timeout(&broker, line);
+            blocked.code(1).says("pay/0");
+            assert!(!blocked.out.contains("third"), "{blocked:?}");
+        }
+        run("consume pay -e --uncommitted")
+            .code(0)
+            .out("first\nsecond\nthird\n");
         run("consume pay --committed --offset -1 -n1")
             .code(0)
             .out("second\n");
@@ -134,8 +161,14 @@ fn a_dump_warns_of_uncommitted_records_and_counts_leave_out_markers() {
     run("consume pay -e --committed")
         .code(0)
         .err("read 2 records\n");
-    run("consume pay -e -o json").code(0).says(warning);
-    run("consume pay -e -g readers").code(0).says(warning);
+    for line in [
+        "consume pay -e",
+        "consume pay -e -g readers",
+        "tail pay -e -n2",
+    ] {
+        run(line).code(0).out("first\nsecond\n");
+    }
+    run("tail pay -e -n1 --uncommitted").code(0).out("third\n");
     run("consume pay -n2").code(0).err("read 2 records\n");
 }
 
@@ -245,9 +278,11 @@ fn a_transaction_that_nobody_ends_is_found_and_aborted() {
 }
 
 #[test]
-fn reading_until_a_past_time_ends_at_an_open_transaction() {
+fn reading_until_a_past_time_fails_at_an_open_transaction() {
     let broker = Broker::start();
-    broker.run(&["topic", "create", "pay", "-p", "1"]).code(0);
+    broker
+        .run(&["topic", "create", "pay", "-c", "retention.ms=-1"])
+        .code(0);
     let old = r#"{"value":"old","timestamp":"2020-01-01T00:00:00Z"}"#;
     broker
         .run_with(&["produce", "pay", "--input-format", "json"], old)
@@ -257,9 +292,8 @@ fn reading_until_a_past_time_ends_at_an_open_transaction() {
         let mut till = producer(&client, "till").await;
         let transaction = till.begin().await.expect("a transaction");
         send(&transaction, "pay", "7").await;
-        let read = broker.run(&["consume", "pay", "--committed", "--until", "-1h"]);
-        read.code(0).out("old\n");
-        read.says("pay/0 is read only up to an open transaction");
+        let read = with_short_timeout(&broker, "consume pay --committed --until -1h");
+        read.code(1).out("old\n");
     });
 }
 

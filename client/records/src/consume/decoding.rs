@@ -1,6 +1,7 @@
 //! Decodes the keys and values of consumed records with their schemas.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use logctl_common::context::Context;
@@ -22,6 +23,8 @@ const NO_PREFIX: &str = "it does not start with a schema registry's prefix";
 pub enum Outcome {
     #[default]
     Unchanged,
+    /// It is unchanged, and its prefix names this schema.
+    Encoded { schema_hash: Arc<str> },
     /// It has been replaced with JSON.
     Decoded {
         format: Format,

@@ -1,13 +1,15 @@
 //! Where reading ends, partition by partition.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use logctl_common::failure::Failure;
-use logd_client_core::{Client, ConsumedRecord, raw};
+use logd_client_core::{Client, ConsumedRecord};
 use logd_client_tools::inspect::times;
 
 use super::last::{Counting, starts_of_last};
 use super::offset::Begin;
+use super::open_transactions::TransactionWait;
 use super::source::{self, Key, Source};
 
 /// What options say about the end.
@@ -16,16 +18,9 @@ pub struct Until {
     pub at: Option<Begin>,
     /// At the end of now, at the latest.
     pub end: bool,
-    /// With `committed`, open transactions that began before an end are waited for, unless it is a past time.
     pub counting: Counting,
-}
-
-impl Until {
-    /// Whether whoever waits for records below the end of now waits for open transactions.
-    pub fn is_held_up(self) -> bool {
-        self.counting.committed
-            && (self.end || matches!(self.at, Some(Begin::End | Begin::Time(_))))
-    }
+    /// How long open transactions that began before an end are waited for.
+    pub transaction_timeout: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -38,6 +33,8 @@ pub struct Ends {
     time: Option<i64>,
     /// Nothing behind an end may be printed.
     is_exact: bool,
+    /// Set if only committed records are read, and all records before the ends have been written.
+    wait: Option<TransactionWait>,
 }
 
 impl Ends {
@@ -85,26 +82,28 @@ impl Ends {
             ends.at.extend(wanted.map(|wanted| (key.clone(), wanted)));
         }
         ends.is_known = until.end || is_over || (until.at.is_some() && ends.time.is_none());
+        let is_written = |(key, at): (&Key, &i64)| *at <= last.get(key).copied().unwrap_or(0);
+        if until.counting.committed && ends.is_known && ends.at.iter().all(is_written) {
+            ends.wait = Some(TransactionWait::start(until.transaction_timeout));
+        }
         Ok(ends)
     }
 
-    /// Moves the ends back to the last stable offsets. Returns the partitions in which that omits records.
-    pub async fn stop_at_open_transactions(
+    /// Whether a silence before the ends means that transactions are open.
+    pub fn await_transactions(&self) -> bool {
+        self.wait.is_some()
+    }
+
+    /// Fails if open transactions have blocked all that is left to read for too long.
+    pub async fn check_transactions(
         &mut self,
         client: &Client,
-    ) -> Result<Vec<Key>, Failure> {
-        let partitions = Vec::from_iter(self.at.keys().cloned());
-        let mut shortened = Vec::new();
-        for stable in raw::last_stable_offsets(&client.admin(), &partitions).await? {
-            let key = (stable.topic, stable.partition);
-            if let (Some(end), Some(offset)) = (self.at.get_mut(&key), stable.offset)
-                && offset < *end
-            {
-                *end = offset;
-                shortened.push(key);
-            }
+        source: &Source,
+    ) -> Result<(), Failure> {
+        match &mut self.wait {
+            Some(wait) => wait.check(client, source, &self.at).await,
+            None => Ok(()),
         }
-        Ok(shortened)
     }
 
     /// Whether it is time to find out where a time that lay ahead has come to lie.

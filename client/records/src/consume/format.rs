@@ -228,15 +228,22 @@ pub fn write_json(
     ] {
         encoding.map_or(Ok(()), |encoding| field(name, &encoding, to))?;
     }
-    for (outcome, id_name, error_name) in [
-        (&outcomes.key, "key_schema_id", "key_error"),
-        (&outcomes.value, "value_schema_id", "value_error"),
+    for (outcome, [id_name, hash_name, error_name]) in [
+        (
+            &outcomes.key,
+            ["key_schema_id", "key_schema_hash", "key_error"],
+        ),
+        (
+            &outcomes.value,
+            ["value_schema_id", "value_schema_hash", "value_error"],
+        ),
     ] {
         match outcome {
             Outcome::Decoded {
                 schema_id: Some(id),
                 ..
             } => field(id_name, id, to)?,
+            Outcome::Encoded { schema_hash } => field(hash_name, &&**schema_hash, to)?,
             Outcome::Failed(reason) => field(error_name, reason, to)?,
             _ => {}
         }

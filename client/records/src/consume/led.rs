@@ -48,16 +48,17 @@ pub fn not_read(leaderless: &[Key]) -> Result<(), Failure> {
     if leaderless.is_empty() {
         return Ok(());
     }
-    let named = leaderless.iter().take(NAMED_MAX);
-    let named: Vec<String> = named.map(|(topic, p)| format!("{topic}/{p}")).collect();
-    let more = match leaderless.len().saturating_sub(NAMED_MAX) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
     let all = count(leaderless.len() as u64, "partition");
-    let message = format!(
-        "{all} without a leader not read: {}{more}",
-        named.join(", ")
-    );
+    let message = format!("{all} without a leader not read: {}", named(leaderless));
     Err(Failure::new(Exit::Failed, message).hint("run `logctl cluster health` to find the cause"))
+}
+
+/// The first partitions, and the number of the others.
+pub fn named(partitions: &[Key]) -> String {
+    let named = partitions.iter().take(NAMED_MAX);
+    let named: Vec<String> = named.map(|(topic, p)| format!("{topic}/{p}")).collect();
+    match partitions.len().saturating_sub(NAMED_MAX) {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
 }

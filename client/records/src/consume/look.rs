@@ -10,16 +10,19 @@ use logd_client_core::ConsumedRecord;
 use super::csv;
 use super::decoding::{Decoding, Outcomes};
 use super::format::{self, Template};
+use super::schema_hashes::SchemaHashes;
 use crate::schemas::SchemaOptions;
 
 /// Decoded records can be far larger than the batch that they came in, so they are printed in parts of this size.
 const DECODED_BYTES_MAX: usize = 1 << 20;
 
-pub struct Look {
+pub struct Look<'a> {
     how: How,
     /// Stored control characters must not reach it.
     is_terminal: bool,
     decoding: Option<Decoding>,
+    /// For JSON that is not decoded.
+    hashes: Option<SchemaHashes<'a>>,
     out: Out,
     /// Reused for each batch.
     text: Vec<u8>,
@@ -38,20 +41,21 @@ enum How {
     Csv,
 }
 
-impl Look {
+impl<'a> Look<'a> {
     /// As the user wants it. `raw` trusts the records also on a terminal.
     pub(crate) async fn new(
-        context: &Context,
+        context: &'a Context,
         template: Template,
         raw: bool,
         schemas: &SchemaOptions,
-    ) -> Result<Look, Failure> {
+    ) -> Result<Look<'a>, Failure> {
         let how = match context.out.format {
             _ if context.csv => How::Csv,
             Format::Table => How::Template(template),
             Format::Json => How::Json,
         };
         Ok(Look {
+            hashes: matches!(how, How::Json).then(|| SchemaHashes::new(context)),
             how,
             is_terminal: !raw && io::stdout().is_terminal(),
             decoding: Decoding::new(context, schemas).await?,
@@ -86,7 +90,11 @@ impl Look {
     async fn write_all(&mut self, records: &[ConsumedRecord]) -> Result<(), Failure> {
         for record in records {
             let Some(decoding) = &mut self.decoding else {
-                self.write(record, &Outcomes::default())?;
+                let outcomes = match &mut self.hashes {
+                    Some(hashes) => hashes.of(record).await,
+                    None => Outcomes::default(),
+                };
+                self.write(record, &outcomes)?;
                 continue;
             };
             let mut record = record.clone();

@@ -1,7 +1,8 @@
 //! `logctl consume`: records to stdout, as they come.
 //!
 //! Promise: what a member of a group has printed is committed when it ends, and nothing more.
-//! Ctrl-C leaves the group, so that the others need not wait for it.
+//! Ctrl-C leaves the group, so that the others need not wait for it. Only `--uncommitted` prints the records of
+//! aborted and open transactions.
 
 mod csv;
 mod decoding;
@@ -16,7 +17,9 @@ mod added;
 mod ends;
 mod last;
 mod led;
+mod open_transactions;
 mod reading;
+mod schema_hashes;
 pub mod tail;
 mod time_range;
 
@@ -48,7 +51,7 @@ pub struct Options {
     group: Option<String>,
     /// Join this share group: take records as from a work queue, and accept each once it is printed
     #[arg(long, value_name = "GROUP")]
-    #[arg(conflicts_with_all = ["group", "offset", "from_beginning", "partitions", "until_end", "until", "committed"])]
+    #[arg(conflicts_with_all = ["group", "offset", "from_beginning", "partitions", "until_end", "until", "committed", "uncommitted"])]
     share_group: Option<String>,
     /// Start position: start, end, an offset, -N for the last N records of each partition, or a time such as -1h,
     /// 2026-12-17, '2026-12-17 10:00' or @UNIX_TIME, which skips every older record. With --group it is only the
@@ -82,7 +85,8 @@ pub struct Options {
     #[arg(short, long = "partition", value_name = "N", conflicts_with = "group")]
     #[arg(value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
-    /// Exit at the end offsets that the partitions had at startup
+    /// Exit at the end offsets that the partitions had at startup; fails if a transaction before them is still open after
+    /// --timeout
     #[arg(short = 'e', long)]
     until_end: bool,
     /// Stop position: end (at startup), an offset, -N for all but the last N records of each partition, or a time,
@@ -94,9 +98,13 @@ pub struct Options {
         conflicts_with = "group"
     )]
     until: Option<Begin>,
-    /// Skip aborted transactions and wait for open ones to end (isolation.level=read_committed)
+    /// Wait for open transactions until they end, for up to 16 minutes or --timeout; aborted ones are skipped also
+    /// without this option (isolation.level=read_committed)
     #[arg(long)]
     committed: bool,
+    /// Also print the records of aborted and open transactions (isolation.level=read_uncommitted)
+    #[arg(long, conflicts_with = "committed")]
+    uncommitted: bool,
     /// Do not escape control characters when printing to a terminal
     #[arg(long)]
     raw: bool,
@@ -141,19 +149,19 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
         out.note(&format!("until {}", times::shown(at)));
     }
     let counting = Counting {
-        committed: options.committed,
+        committed: !options.uncommitted,
         timeout: context.timeout(),
     };
     let until = Until {
         at: options.until,
         end: options.until_end,
         counting,
+        transaction_timeout: match options.committed {
+            true => context.timeout_or(open_transactions::LONGEST_WAIT),
+            false => context.timeout(),
+        },
     };
     let mut source = Source::open(&client, &partitions, &options, counting).await?;
-    if !options.committed {
-        // Starts the tracking.
-        source.transactions();
-    }
     let mut reading = Reading::new(&client, look, out);
     // A group commits its position, so it would never get a skipped record.
     reading.times.from = options.offset.time().filter(|_| options.group.is_none());
@@ -174,19 +182,12 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
         () = reader_gone() => Err(Failure::ClosedPipe),
     };
     let arrived = !matches!(end, Err(Failure::ClosedPipe));
-    let uncommitted = reading.uncommitted(&mut source);
     let closed = tokio::select! {
         closed = source.close(arrived && !reading.look.has_unprinted_records) => closed,
         // Who interrupts twice does not want to wait.
         exit = signals.next() => return Ok(exit),
     };
     if arrived {
-        if let Some(partition) = uncommitted {
-            out.warn(&format!(
-                "the output may include aborted records: {partition} has an aborted or open transaction\n  \
-                 hint: pass --committed to skip them, or a restore makes them ordinary records"
-            ));
-        }
         if reading.times.skipped > 0 {
             let skipped = count(reading.times.skipped, "record");
             out.note(&format!("skipped {skipped} outside of the time range"));

@@ -1,7 +1,5 @@
 //! Prints records until there is a reason to end, and says what it waits for.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use logctl_common::failure::{Exit, Failure};
@@ -11,7 +9,6 @@ use logd_client_core::Client;
 use super::added::PartitionWatcher;
 use super::ends::{Ends, Until};
 use super::look::Look;
-use super::offset::Begin;
 use super::source::{Key, Source};
 use super::time_range::TimeRange;
 
@@ -29,23 +26,20 @@ const JOIN_SILENT: Duration = Duration::from_secs(1);
 
 pub struct Reading<'a> {
     pub client: &'a Client,
-    pub look: Look,
+    pub look: Look<'a>,
     pub out: Out,
     pub times: TimeRange,
-    /// The latest offset that was printed of each partition.
-    printed: BTreeMap<(Arc<str>, i32), i64>,
     silence: Silence,
     watcher: Option<PartitionWatcher>,
 }
 
 impl<'a> Reading<'a> {
-    pub fn new(client: &'a Client, look: Look, out: Out) -> Reading<'a> {
+    pub fn new(client: &'a Client, look: Look<'a>, out: Out) -> Reading<'a> {
         Reading {
             client,
             look,
             out,
             times: TimeRange::default(),
-            printed: BTreeMap::new(),
             silence: Silence::default(),
             watcher: None,
         }
@@ -69,21 +63,10 @@ impl<'a> Reading<'a> {
         until: Until,
         partitions: &[Key],
     ) -> Result<Exit, Failure> {
-        let started = now();
         let mut ends = match until.end || until.at.is_some() {
-            true => Ends::find(self.client, partitions, until, started).await?,
+            true => Ends::find(self.client, partitions, until, now()).await?,
             false => Ends::default(),
         };
-        if until.counting.committed
-            && matches!(until.at, Some(Begin::Time(time)) if time <= started)
-        {
-            for (topic, partition) in ends.stop_at_open_transactions(self.client).await? {
-                self.out.warn(&format!(
-                    "{topic}/{partition} is read only up to an open transaction, so records may be missing\n  \
-                     hint: repeat this when it has ended; `logctl txn list` names it"
-                ));
-            }
-        }
         let mut partitions = partitions.to_vec();
         loop {
             let left = count.map_or(u64::MAX, |max| max.saturating_sub(self.look.printed));
@@ -109,6 +92,7 @@ impl<'a> Reading<'a> {
             if ends.are_reached(source) {
                 return Ok(Exit::Done);
             }
+            ends.check_transactions(self.client, source).await?;
             // A group, which has no time range, commits every record that it takes.
             let batch = match self.times.is_unbounded() {
                 true => limit.min(BATCH_RECORDS),
@@ -116,7 +100,7 @@ impl<'a> Reading<'a> {
             };
             let mut records = source.next(batch).await?;
             match records.is_empty() {
-                true => self.wait(source, until.is_held_up() && ends.are_known()),
+                true => self.wait(source, ends.await_transactions()),
                 false => self.silence = Silence::default(),
             }
             if let Some(ended) = ends.cut(&mut records) {
@@ -125,20 +109,7 @@ impl<'a> Reading<'a> {
             self.times.select(&mut records);
             records.truncate(limit);
             self.look.print(&records).await?;
-            if let Some(last) = records.pop() {
-                self.printed
-                    .insert((last.topic, last.partition), last.offset);
-            }
         }
-    }
-
-    /// The first partition in which the printed records reach into a transaction that is not known to be committed.
-    pub fn uncommitted(&self, source: &mut Source) -> Option<String> {
-        let transactions = source.transactions();
-        self.printed.iter().find_map(|((topic, partition), last)| {
-            let first = transactions.first_uncommitted(topic, *partition)?;
-            (first <= *last).then(|| format!("{topic}/{partition}"))
-        })
     }
 
     async fn join(&self, source: &mut Source) -> Result<(), Failure> {

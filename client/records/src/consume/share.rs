@@ -16,7 +16,7 @@ pub(super) async fn run(
     client: &Client,
     (group, topics): (&str, &[String]),
     limit: Option<u64>,
-    (mut look, out): (Look, Out),
+    (mut look, out): (Look<'_>, Out),
 ) -> Result<Exit, Failure> {
     if client.admin().group_offsets(group).await?.is_empty() {
         out.note("a new share group starts at the end, unless `logctl group config` has set its share.auto.offset.reset");
@@ -65,7 +65,7 @@ struct Printer {
 }
 
 impl Printer {
-    async fn print(&mut self, limit: Option<u64>, look: &mut Look) -> Result<Exit, Failure> {
+    async fn print(&mut self, limit: Option<u64>, look: &mut Look<'_>) -> Result<Exit, Failure> {
         look.begin()?;
         while limit.is_none_or(|limit| look.printed < limit) {
             let record = self.consumer.next().await?;

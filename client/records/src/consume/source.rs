@@ -9,9 +9,8 @@ use std::time::Duration;
 use logctl_common::failure::Failure;
 use logctl_common::lookup;
 use logd_client_core::error::ConsumeError;
-use logd_client_core::raw::TransactionTracker;
 use logd_client_core::{
-    Admin, Client, ConsumedRecord, Consumer, GroupConsumer, OffsetAt, StartAt, TopicInfo, raw,
+    Admin, Client, ConsumedRecord, Consumer, GroupConsumer, OffsetAt, StartAt, TopicInfo,
 };
 
 use super::Options;
@@ -55,15 +54,15 @@ impl Source {
             .subscribe(&options.topics)
             .start_at(start)
             .auto_commit(COMMIT_INTERVAL);
-        if options.committed {
+        if counting.committed {
             member = member.read_committed();
         }
         Ok(Source::Member(member.build().await?))
     }
 
     /// Each partition from an offset on.
-    pub fn at(client: &Client, offsets: &BTreeMap<Key, i64>) -> Source {
-        let mut consumer = client.consumer().build();
+    pub fn at(client: &Client, offsets: &BTreeMap<Key, i64>, counting: Counting) -> Source {
+        let mut consumer = consumer(client, counting);
         for ((topic, partition), offset) in offsets {
             consumer.assign(topic, *partition, StartAt::Offset(*offset));
         }
@@ -81,14 +80,6 @@ impl Source {
     pub fn leave_out(&mut self, key: &Key) {
         if let Source::Alone(consumer) = self {
             consumer.unassign(&key.0, key.1);
-        }
-    }
-
-    /// The transactions that have been fetched since the first call.
-    pub fn transactions(&mut self) -> &TransactionTracker {
-        match self {
-            Source::Alone(consumer) => raw::transactions(consumer),
-            Source::Member(member) => raw::member_transactions(member),
         }
     }
 
@@ -125,9 +116,17 @@ impl Source {
 
     /// Whether everything below `ends` is read in the partitions that are ours.
     pub fn is_behind(&self, ends: &BTreeMap<Key, i64>) -> bool {
-        self.assignment().iter().all(|key| {
-            let end = ends.get(key).copied().unwrap_or(0);
-            end == 0 || self.position(key).is_some_and(|at| at >= end)
+        self.unfinished(ends).next().is_none()
+    }
+
+    /// Our partitions that are not read up to `ends`, each with its position.
+    pub fn unfinished(
+        &self,
+        ends: &BTreeMap<Key, i64>,
+    ) -> impl Iterator<Item = (Key, Option<i64>)> {
+        self.assignment().into_iter().filter_map(move |key| {
+            let (end, position) = (ends.get(&key).copied().unwrap_or(0), self.position(&key));
+            (end > 0 && position.is_none_or(|at| at < end)).then_some((key, position))
         })
     }
 
@@ -155,6 +154,13 @@ impl Source {
     }
 }
 
+fn consumer(client: &Client, counting: Counting) -> Consumer {
+    match counting.committed {
+        true => client.consumer().read_committed().build(),
+        false => client.consumer().build(),
+    }
+}
+
 /// Partitions of one's own choice; all records, or the committed ones only.
 async fn alone(
     client: &Client,
@@ -172,11 +178,7 @@ async fn alone(
         let (start, end) = (starts.get(key).copied(), ends.get(key).copied());
         (start.unwrap_or(0), end.unwrap_or(0))
     };
-    let consumer = client.consumer();
-    let mut consumer = match counting.committed {
-        true => consumer.read_committed().build(),
-        false => consumer.build(),
-    };
+    let mut consumer = consumer(client, counting);
     for key in wanted {
         let (start, end) = bounds(key);
         let begins = begin.within(start, end, found.get(key).copied());

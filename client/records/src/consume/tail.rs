@@ -16,6 +16,7 @@ use super::format::Template;
 use super::last::{Counting, starts_of_last};
 use super::led;
 use super::look::Look;
+use super::open_transactions::{TransactionWait, stable_offsets};
 use super::reading::Reading;
 use super::source::{self, Key, Source};
 use super::topics;
@@ -55,6 +56,9 @@ pub struct Options {
     /// Exit after the latest records instead of following the topic
     #[arg(short = 'e', long)]
     until_end: bool,
+    /// Also print the records of aborted and open transactions (isolation.level=read_uncommitted)
+    #[arg(long)]
+    uncommitted: bool,
     /// Do not escape control characters when printing to a terminal
     #[arg(long)]
     raw: bool,
@@ -85,7 +89,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         reading.watch_for_partitions(&partitions);
     }
     let counting = Counting {
-        committed: false,
+        committed: !options.uncommitted,
         timeout: context.timeout(),
     };
     let mut signals = Signals::listen();
@@ -112,33 +116,44 @@ async fn follow(
     until_end: bool,
 ) -> Result<Exit, Failure> {
     reading.begin()?;
-    let (records, ends) = last(reading.client, partitions, count, counting).await?;
+    let client = reading.client;
+    let (starts, mut ends) = source::bounds(client, partitions).await?;
+    if counting.committed && !until_end {
+        // The records from an open transaction on are printed when it has ended.
+        ends.extend(stable_offsets(client, partitions).await?);
+    }
+    let starts = starts_of_last(client, (&starts, &ends), count.into(), counting).await?;
+    let mut newest = Newest::new(count as usize);
+    let read = read_last(client, (&starts, &ends), counting, &mut newest).await;
+    let records = Vec::from_iter(newest.records.into_values());
     reading.look.print(&records).await?;
     drop(records);
+    read?;
     if until_end {
         return Ok(Exit::Done);
     }
-    let mut source = Source::at(reading.client, &ends);
+    let mut source = Source::at(client, &ends, counting);
     let until = Until {
         at: None,
         end: false,
         counting,
+        transaction_timeout: counting.timeout,
     };
     reading.all(&mut source, None, until, partitions).await
 }
 
-/// The last records, and where each partition ended then.
-async fn last(
+async fn read_last(
     client: &Client,
-    partitions: &[Key],
-    count: u32,
+    (starts, ends): (&BTreeMap<Key, i64>, &BTreeMap<Key, i64>),
     counting: Counting,
-) -> Result<(Vec<ConsumedRecord>, BTreeMap<Key, i64>), Failure> {
-    let (starts, ends) = source::bounds(client, partitions).await?;
-    let starts = starts_of_last(client, (&starts, &ends), count.into(), counting).await?;
-    let mut source = Source::at(client, &starts);
-    let mut newest = Newest::new(count as usize);
-    while !source.is_behind(&ends) {
+    newest: &mut Newest,
+) -> Result<(), Failure> {
+    let mut source = Source::at(client, starts, counting);
+    let mut wait = TransactionWait::start(counting.timeout);
+    while !source.is_behind(ends) {
+        if counting.committed {
+            wait.check(client, &source, ends).await?;
+        }
         for record in source.next(BATCH_RECORDS).await? {
             let key = (record.topic.to_string(), record.partition);
             if ends.get(&key).is_some_and(|end| record.offset < *end) {
@@ -146,7 +161,7 @@ async fn last(
             }
         }
     }
-    Ok((newest.records.into_values().collect(), ends))
+    Ok(())
 }
 
 /// Holds no more records than are wanted.

@@ -1,0 +1,87 @@
+//! Ends a read of committed records that only open transactions keep from reaching its end offsets.
+//!
+//! Promise: such a read fails, after it has printed all records before those transactions. The time decides only when
+//! to ask; the last stable offsets decide whether the read is blocked.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use logctl_common::failure::{Exit, Failure};
+use logd_client_core::{Client, raw};
+
+use super::led;
+use super::source::{Key, Source};
+
+/// A little more than the default of `transaction.max.timeout.ms`, after which a broker aborts any transaction.
+pub const LONGEST_WAIT: Duration = Duration::from_secs(16 * 60);
+
+/// How often the brokers are asked once the time is up, while other partitions are still read.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub struct TransactionWait {
+    timeout: Duration,
+    started: Instant,
+    /// Counted from `started`.
+    next_check: Duration,
+}
+
+impl TransactionWait {
+    pub fn start(timeout: Duration) -> TransactionWait {
+        TransactionWait {
+            timeout,
+            started: Instant::now(),
+            next_check: timeout,
+        }
+    }
+
+    /// `ends` must not lie beyond the high watermarks at the start of the wait.
+    pub async fn check(
+        &mut self,
+        client: &Client,
+        source: &Source,
+        ends: &BTreeMap<Key, i64>,
+    ) -> Result<(), Failure> {
+        if self.started.elapsed() < self.next_check {
+            return Ok(());
+        }
+        self.next_check = self.started.elapsed() + CHECK_INTERVAL;
+        let positions: BTreeMap<Key, Option<i64>> = source.unfinished(ends).collect();
+        let partitions = Vec::from_iter(positions.keys().cloned());
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        // The consumer reports a partition that cannot be reached, after its own retries.
+        let Ok(stable) = stable_offsets(client, &partitions).await else {
+            return Ok(());
+        };
+        let is_blocked = |(key, position): (&Key, &Option<i64>)| {
+            position
+                .zip(stable.get(key))
+                .is_some_and(|(at, stable)| at >= *stable)
+        };
+        if !positions.iter().all(is_blocked) {
+            return Ok(());
+        }
+        let message = format!(
+            "records are missing, because a transaction is still open after {:?} in {}",
+            self.timeout,
+            led::named(&partitions)
+        );
+        Err(Failure::new(Exit::Failed, message).hint(
+            "`logctl txn list` names it; --timeout waits longer, and --uncommitted also prints open and aborted transactions",
+        ))
+    }
+}
+
+/// Where each partition's first open transaction begins, or else its end.
+pub async fn stable_offsets(
+    client: &Client,
+    partitions: &[Key],
+) -> Result<BTreeMap<Key, i64>, Failure> {
+    let found = raw::last_stable_offsets(&client.admin(), partitions).await?;
+    let found = found.into_iter();
+    Ok(found
+        .filter_map(|at| Some(((at.topic, at.partition), at.offset?)))
+        .collect())
+}

@@ -1,0 +1,82 @@
+//! Finds the schemas of the records that a dump has as bytes, so that a restore can tell whether their IDs mean the same.
+//!
+//! A dump does not depend on the registry: a record whose schema cannot be read has no hash.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use logctl_common::context::Context;
+use logctl_common::registry::RegistryOptions;
+use logd_client_core::ConsumedRecord;
+use logd_schemas::Registry;
+
+use super::decoding::{Outcome, Outcomes};
+use crate::schemas::{Part, schema_hash};
+
+/// Binary data can look like a prefix, with another ID in each record.
+const UNKNOWN_IDS_MAX: usize = 100;
+
+pub struct SchemaHashes<'a> {
+    context: &'a Context,
+    /// The brokers' own, found for the first prefix. The inner value is `None` if there is none, or it has failed.
+    registry: Option<Option<Registry>>,
+    subjects: BTreeMap<(Arc<str>, Part), SubjectIds>,
+}
+
+#[derive(Default)]
+struct SubjectIds {
+    hashes: BTreeMap<u32, Option<Arc<str>>>,
+    unknown: usize,
+}
+
+impl<'a> SchemaHashes<'a> {
+    pub fn new(context: &'a Context) -> Self {
+        SchemaHashes {
+            context,
+            registry: None,
+            subjects: BTreeMap::new(),
+        }
+    }
+
+    pub async fn of(&mut self, record: &ConsumedRecord) -> Outcomes {
+        let mut outcomes = Outcomes::default();
+        for (part, bytes, outcome) in [
+            (Part::Key, &record.key, &mut outcomes.key),
+            (Part::Value, &record.value, &mut outcomes.value),
+        ] {
+            if let Some(id) = bytes.as_deref().and_then(logd_schemas::schema_id)
+                && let Some(schema_hash) = self.hash(&record.topic, part, id).await
+            {
+                *outcome = Outcome::Encoded { schema_hash };
+            }
+        }
+        outcomes
+    }
+
+    async fn hash(&mut self, topic: &Arc<str>, part: Part, id: u32) -> Option<Arc<str>> {
+        let ids = self.subjects.entry((topic.clone(), part)).or_default();
+        if let Some(known) = ids.hashes.get(&id) {
+            return known.clone();
+        }
+        if self.registry.is_none() {
+            let settings = Box::pin(RegistryOptions::default().settings(self.context)).await;
+            self.registry = Some(settings.ok().and_then(|it| Registry::new(it).ok()));
+        }
+        let registry = self.registry.as_ref()?.as_ref();
+        let registry = registry.filter(|_| ids.unknown < UNKNOWN_IDS_MAX)?;
+        let hash = match schema_hash(registry, id, &part.subject(topic)).await {
+            Ok(hash) => Some(Arc::from(hash)),
+            Err(error) if error.concerns_one_schema() => None,
+            Err(error) => {
+                self.context.out.warn(&format!(
+                    "records are printed without the hashes of their schemas: {error}"
+                ));
+                self.registry = Some(None);
+                None
+            }
+        };
+        ids.unknown += usize::from(hash.is_none());
+        ids.hashes.insert(id, hash.clone());
+        hash
+    }
+}
