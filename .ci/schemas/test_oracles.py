@@ -33,13 +33,14 @@ class Converter:
         self.logctl, self.registry, self.prefixes = logctl, registry, []
         self.flag = f"--schema-registry={registry.url}"
 
-    def encode(self, kind, cases):
+    def encode(self, kind, cases, form="logctl"):
         """Returns the data of all values, without the prefixes."""
-        topic = self.topic("encoded")
+        topic, self.prefixes = self.topic(f"encoded-{form}"), []
+        flags = ["--exact", self.flag, *[f"--avro-json={form}"] * (kind == "AVRO")]
         for index, (text, values) in enumerate(cases):
             subject = f"subject-{index}"
             self.prefixes += [struct.pack(">bi", 0, self.registry.register(subject, {"schema": text, "schemaType": kind}))] * len(values)
-            done = self.logctl.run("produce", topic, "--exact", self.flag, "--value-subject", subject, given=json_lines(values))
+            done = self.logctl.run("produce", topic, *flags, "--value-subject", subject, given=json_lines(values))
             assert done.returncode == 0, f"{done.stderr}\n{text}\n{values}"
         stored = [base64.b64decode(record["value"]) if record.get("value_encoding") else record["value"].encode() for record in self.consume(topic)]
         assert [data[:5] for data in stored] == self.prefixes
@@ -103,7 +104,9 @@ def test_avro_agrees_with_java(converter, seed):
     drawn = [(text, [root.draw() for _ in range(VALUES)]) for text, root in (generated_avro.Generator(chance).root() for _ in range(SCHEMAS))]
     cases = [(text, [shown for shown, _ in values]) for text, values in drawn]
     requests = [{"schema": text, "value": json.dumps(value)} for text, values in drawn for _, value in values]
-    for request, data in zip(requests, converter.encode("AVRO", cases), strict=True):
+    encoded = converter.encode("AVRO", cases)
+    assert converter.encode("AVRO", [(text, [standard for _, standard in values]) for text, values in drawn], "standard") == encoded
+    for request, data in zip(requests, encoded, strict=True):
         request["data"] = base64.b64encode(data).decode()
     responses = ask_java("AvroOracle.java", requests)
     for request, response in zip(requests, responses, strict=True):

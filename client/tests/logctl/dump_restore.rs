@@ -5,6 +5,7 @@ use logd_client::{Client, ConsumedRecord, Record};
 use serde_json::Value;
 
 use crate::broker::Broker;
+use crate::ended::Ended;
 
 const RESTORE: [&str; 4] = ["produce", "copy", "--input-format", "json"];
 
@@ -117,4 +118,113 @@ fn a_file_is_restored_only_into_a_topic_that_has_all_its_partitions() {
     let restored = records(&dump(&broker, "copy"));
     let values: Vec<_> = restored.iter().map(|r| r["value"].clone()).collect();
     assert_eq!(values, ["0", "1", "2"]);
+}
+
+/// Restores from a file, which `logctl` can read twice.
+fn from_file(broker: &Broker, lines: &str, options: &[&str]) -> Ended {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, lines).expect("it is written");
+    let path = file.path().to_str().expect("UTF-8");
+    broker.run(&[&RESTORE[..], &["-f", path], options].concat())
+}
+
+const NEW_AND_OLD: &str = "{\"value\":\"new\"}\n{\"value\":\"old\",\"timestamp\":\"2020-01-01T00:00:00Z\"}\n{\"value\":\"last\"}\n";
+
+#[test]
+fn records_that_would_expire_at_once_are_refused() {
+    let broker = Broker::start();
+    broker.run(&["topic", "create", "copy", "-p", "1"]).code(0);
+    let refused = from_file(&broker, NEW_AND_OLD, &[]);
+    refused
+        .code(1)
+        .says("stored 0 records")
+        .says("stopped at line 2");
+    refused
+        .says("retention.ms=604800000")
+        .says("--accept-expired");
+    let piped = broker.run_with(&RESTORE, NEW_AND_OLD);
+    piped.code(1).says("stored 1 record in");
+    for options in [&["--accept-expired"][..], &["--ignore-field", "timestamp"]] {
+        from_file(&broker, NEW_AND_OLD, options)
+            .code(0)
+            .says("stored 3 records");
+    }
+    let keyed = NEW_AND_OLD.replace('{', "{\"key\":\"k\",");
+    for (setting, code) in [
+        ("cleanup.policy=compact", 0),
+        ("cleanup.policy=compact,delete", 1),
+        ("retention.ms=-1", 0),
+    ] {
+        broker
+            .run(&["topic", "alter", "copy", "-c", setting])
+            .code(0);
+        from_file(&broker, &keyed, &[]).code(code);
+    }
+}
+
+#[test]
+fn the_topic_and_the_timestamp_of_a_line_are_not_dropped_unasked() {
+    let broker = Broker::start();
+    let setting = "message.timestamp.type=LogAppendTime";
+    broker
+        .run(&["topic", "create", "copy", "-c", setting])
+        .code(0);
+    let two_topics = "{\"topic\":\"a\",\"value\":\"1\"}\n{\"topic\":\"b\",\"value\":\"2\"}\n";
+    for (lines, field) in [(two_topics, "topic"), (NEW_AND_OLD, "timestamp")] {
+        let refused = from_file(&broker, lines, &[]);
+        refused.code(1).says("stored 0 records");
+        refused.says(&format!("--ignore-field {field}"));
+        from_file(&broker, lines, &["--ignore-field", field]).code(0);
+    }
+    assert_eq!(records(&dump(&broker, "copy")).len(), 5);
+}
+
+#[test]
+fn a_dump_is_not_paired_with_the_schemas_of_another_cluster() {
+    let cluster = |subject: &str, field: &str| {
+        let broker = Broker::with(&[("schema_registry.listen", "127.0.0.1:0")]);
+        let schema = format!(
+            r#"{{"type":"record","name":"R","fields":[{{"name":"{field}","type":"long"}}]}}"#
+        );
+        let register = ["schema", "register", subject, "-", "--timeout", "2m"];
+        broker.run_with(&register, &schema).code(0);
+        broker
+            .run(&["topic", "create", "copy", "refunds", "-p", "1"])
+            .code(0);
+        broker
+    };
+    let source = cluster("refunds-value", "cents");
+    let produce = ["produce", "refunds", "--schema-registry", "cluster"];
+    source.run_with(&produce, r#"{"cents":1999}"#).code(0);
+    let lines = dump(&source, "refunds");
+    let mut record: Value = serde_json::from_str(&lines).expect("JSON");
+    let hash = record
+        .as_object_mut()
+        .and_then(|it| it.remove("value_schema_hash"));
+    assert!(hash.is_some(), "{lines}");
+    let without_hash = record.to_string();
+    for lines in [&lines, &without_hash] {
+        source.run_with(&RESTORE, lines).code(0);
+    }
+    cluster("other-value", "cents")
+        .run_with(&RESTORE, &lines)
+        .code(0);
+    let without_registry = Broker::start();
+    without_registry.run(&["topic", "create", "copy"]).code(0);
+    without_registry.run_with(&RESTORE, &lines).code(0);
+
+    let other = cluster("logins-value", "user_id");
+    let unknown_id = r#"{"value":"\u0000\u0000\u0000\u0000\u0009x","value_schema_hash":"0"}"#;
+    for (lines, reason) in [
+        (lines.as_str(), "another schema in this registry"),
+        (
+            without_hash.as_str(),
+            "belongs to the subject \"logins-value\"",
+        ),
+        (unknown_id, "this registry lacks"),
+    ] {
+        let refused = other.run_with(&RESTORE, lines);
+        refused.code(1).says("stored 0 records").says(reason);
+        from_file(&other, lines, &["--accept-other-schemas"]).code(0);
+    }
 }

@@ -91,10 +91,18 @@ fn lines_become_records_and_records_become_lines() {
     broker.run(&["topic", "create", "orders"]).code(0);
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let produce = [
-            "produce", "orders", "-K", ":", "-z", codec, "-H", "via=test",
+            "produce",
+            "orders",
+            "-K",
+            ":",
+            "-z",
+            codec,
+            "-H",
+            "via=test",
+            "--no-require-key",
         ];
         let stored = broker.run_with(&produce, &format!("{codec}:1\nno key\n"));
-        stored.code(0).out("").err("warning: line 2 has no key delimiter (-K), so it has no key\nstored 2 records in orders\n");
+        stored.code(0).out("").err("stored 2 records in orders\n");
     }
     let stored = broker.run_with(
         &["produce", "orders", "-k", "k", "-o", "json", "-q"],

@@ -75,11 +75,42 @@ fn a_tombstone_that_would_miss_its_key_is_refused() {
     let left = Vec::from_iter(live_keys(&broker, "users").into_iter().map(|(key, _)| key));
     assert_eq!(left, [third, fourth]);
 
-    // Other input is stored, with a warning.
-    for line in ["produce users -ZK,", "produce users -K,"] {
-        let stored = run(&broker, line, &format!("{first},\n"));
-        stored.code(0).says("hint: pass --partitioner crc32");
+    let before = live_keys(&broker, "users");
+    for (line, value) in [("produce users -ZK,", ""), ("produce users -K,", "new")] {
+        let refused = run(&broker, line, &format!("{third},{value}\n"));
+        refused.code(1).says("hint: pass --partitioner crc32");
     }
+    assert_eq!(live_keys(&broker, "users"), before);
+
+    // Without compaction, only input that can have tombstones is checked, and before its first record.
+    run(&broker, "topic alter users -c cleanup.policy=delete", "").code(0);
+    let input = format!("{third},new\n{fourth},\n");
+    run(&broker, "produce users -ZK,", &input)
+        .code(1)
+        .says("stored 0 records");
+    run(&broker, "produce users -K,", &input).code(0);
+}
+
+#[test]
+fn a_restore_does_not_move_the_keys_of_a_compacted_topic_unasked() {
+    let broker = Broker::start();
+    create(&broker, "users", "crc32");
+    run(
+        &broker,
+        "topic create copy -p 6 -c cleanup.policy=compact",
+        "",
+    )
+    .code(0);
+    let dump = run(&broker, "consume users -e -o json", "")
+        .code(0)
+        .out
+        .clone();
+    let restore = "produce copy --input-format json";
+    run(&broker, restore, &dump)
+        .code(1)
+        .says("hint: pass --keep-partitions");
+    run(&broker, &format!("{restore} --partitioner crc32"), &dump).code(0);
+    assert_eq!(live_keys(&broker, "copy"), live_keys(&broker, "users"));
 }
 
 #[test]

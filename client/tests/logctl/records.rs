@@ -361,11 +361,25 @@ fn csv_keys_are_unquoted_and_doubtful_rows_are_reported() {
         .run(&["topic", "create", "lax", "strict", "-p", "1"])
         .code(0);
     let rows = "name,city\n\"Lee, Ann\",Berlin\n\"Bob\",Rome\n1;Ann;12,50\nalone\n";
-    let lax = broker.run_with(&["produce", "lax", "--csv", "-K,"], rows);
-    lax.code(0)
-        .says("--skip-header")
-        .says("warning: line 4 has an unquoted")
-        .says("warning: line 5 has no key");
+    let lax = broker.run_with(
+        &["produce", "lax", "--csv", "-K,", "--no-require-key"],
+        rows,
+    );
+    lax.code(0).says("--skip-header").says("stored 5 records");
+    let by_default = broker.run_with(&["produce", "lax", "--csv", "-K,"], rows);
+    by_default
+        .code(1)
+        .says("stored 3 records")
+        .says("line 4: its key has an unquoted")
+        .says("line 5: it has no key delimiter");
+    let lines = broker.run_with(&["produce", "lax", "-K,"], "ann,1\n\nbob;2\n");
+    lines
+        .code(1)
+        .says("stored 1 record")
+        .says("line 2 is blank");
+    lines
+        .says("1 record not stored")
+        .says("line 3: it has no key");
     let strict = [
         "produce",
         "strict",

@@ -288,23 +288,25 @@ fn without_the_port_the_tools_name_its_setting() {
 }
 
 #[test]
-fn plain_values_for_a_topic_with_a_schema_get_a_warning_or_need_a_choice() {
+fn plain_values_for_a_topic_with_a_schema_need_a_choice() {
     let broker = &start();
     run(broker, "topic create orders order -p 1", "").code(0);
     register(broker, "orders-value", "int").code(0);
     register(broker, "orders-key", "int").code(0);
-    for (topic, value, warns) in [
-        ("orders", "{}", true),
-        ("orders", "\0\0\0\0\x01\x0e", false),
-        ("order", "{}", false),
+    let encoded = "\0\0\0\0\x01\x0e";
+    for (line, value, hint) in [
+        ("produce orders", "{}", "--schema-registry cluster"),
+        ("produce orders -k plain", encoded, "--raw-key"),
+        ("produce orders -k plain --tombstone", "", "--raw-key"),
     ] {
-        let produced = run(broker, &format!("produce {topic}"), value);
-        assert_eq!(
-            produced.code(0).err.contains("--schema-registry cluster"),
-            warns,
-            "{topic}"
-        );
+        run(broker, line, value)
+            .code(1)
+            .says("stored 0 records")
+            .says(hint);
     }
+    run(broker, "produce orders -k k --raw-key --raw-value", "{}").code(0);
+    run(broker, "produce orders", encoded).code(0);
+    run(broker, "produce order -k k", "{}").code(0);
 
     let (path, id) = ("/topics/orders/produce", console::encoded(r#"{"id": 8}"#));
     for (fields, status) in [

@@ -36,7 +36,7 @@ fn line<'a>(words: &'a str, last: &'a str) -> Vec<&'a str> {
 fn json_is_encoded_and_decoded_with_a_registry() {
     let (registry, broker) = (registry(), with_orders(&[]));
     let url = &registry.url();
-    let produce = line("produce orders -K | --schema-registry", url);
+    let produce = line("produce orders -K | --raw-key --schema-registry", url);
     let input = format!("a|{LYON}\nb|{{\"id\":1}}\nc|{OSLO}\n");
     let produced = broker.run_with(&produce, &input);
     produced.code(1).says("line 2");
@@ -328,18 +328,92 @@ fn a_tombstone_needs_the_schema_version_of_its_key() {
     let older = produce("--tombstone -k \"b\" --key-subject-version 1", "");
     older.code(0).says("with other schema IDs");
     produce("--tombstone -k \"b\"", "").code(0);
+
+    // In a compacted topic, an update is meant to replace its key too.
+    let compact = line("topic alter orders -c", "cleanup.policy=compact");
+    broker.run(&compact).code(0);
+    produce("-k \"c\" --key-subject-version 1", OSLO).code(0);
+    produce("-k \"c\"", OSLO)
+        .code(1)
+        .says("the key is stored with schema 8");
 }
 
 #[test]
-fn plain_keys_are_reported_if_keys_have_a_subject() {
+fn a_subject_with_rules_is_refused() {
+    let (registry, broker) = (registry(), with_orders(&[]));
+    let url = &registry.url();
+    let rules = json!({"domainRules": [{"type": "ENCRYPT", "mode": "WRITEREAD"}]});
+    registry.register(
+        7,
+        "orders-value",
+        json!({"schema": ORDER, "ruleSet": rules}),
+    );
+    let refused = broker.run_with(&line("produce orders --schema-registry", url), OSLO);
+    refused.code(1).says("has rules");
+    let ignoring = line(
+        "produce orders --ignore-schema-rules --schema-registry",
+        url,
+    );
+    broker.run_with(&ignoring, OSLO).code(0);
+}
+
+#[test]
+fn a_file_in_avros_standard_encoding_is_read_rightly_or_not_at_all() {
+    let (broker, directory) = (with_orders(&[]), tempfile::tempdir().expect("a directory"));
+    let write = |name: &str, text: &str| {
+        let path = directory.path().join(name);
+        std::fs::write(&path, text).expect("it is written");
+        path.to_str().expect("UTF-8").to_owned()
+    };
+    let schema = write(
+        "amount.avsc",
+        r#"["null",{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}]"#,
+    );
+    let amounts = write(
+        "amounts",
+        "null\n{\"bytes\":\"09\"}\n{\"bytes\":\"\\u0004\\u00d2\"}\n",
+    );
+    let produce = [
+        "produce",
+        "orders",
+        "--value-schema",
+        &schema,
+        "-f",
+        &amounts,
+    ];
+    let refused = broker.run(&produce);
+    refused
+        .code(1)
+        .says("stored 0 records")
+        .says("--avro-json standard");
+    broker
+        .run(&[&produce[..], &["--avro-json", "standard"]].concat())
+        .code(0);
+    let consumed = broker.run(&line("consume orders -e --value-schema", &schema));
+    consumed.code(0).out("null\n\"123.45\"\n\"12.34\"\n");
+
+    // A dump says which form it has.
+    let bytes = write("bytes.avsc", r#""bytes""#);
+    let restore = line("produce orders --input-format json --value-schema", &bytes);
+    broker
+        .run_with(&restore, r#"{"value":"test","value_encoding":"avro"}"#)
+        .code(0);
+    broker
+        .run_with(&restore, r#"{"value":"\"test\""}"#)
+        .code(1)
+        .says("ambiguous");
+}
+
+#[test]
+fn plain_keys_are_refused_if_keys_have_a_subject() {
     let (registry, broker) = (registry(), with_orders(&[]));
     let url = &registry.url();
     let delete = line("produce orders -Z -K | --schema-registry", url);
-    let refused = broker.run(&delete);
-    refused.code(2).says("--key-subject orders-key");
+    let refused = broker.run_with(&delete, "a|\n");
+    refused.code(1).says("--key-subject orders-key");
     let produce = line("produce orders -k a --schema-registry", url);
-    let produced = broker.run_with(&produce, OSLO);
-    produced.code(0).says("keys are stored as they are");
+    broker.run_with(&produce, OSLO).code(1).says("--raw-key");
+    broker.run(&["consume", "orders", "-e"]).code(0).out("");
     let missing = r#"{"error_code":40401}"#;
     registry.respond(
         "/subjects/orders-key/versions/latest",

@@ -4,15 +4,15 @@ use std::fmt::Display;
 use std::path::Path;
 
 use bytes::Bytes;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::registry::failure;
+use logctl_common::registry::{RegistryOptions, failure};
 use logd_schemas::limits::VALIDATION_TIME_MAX;
-use logd_schemas::{Encoder, Format, Registry, Schema};
+use logd_schemas::{AvroJson, Encoder, Format, Registry, Rejection, Schema};
 use serde::de::IgnoredAny;
 
-use crate::schemas::{HEADING, SchemaOptions};
+use crate::schemas::{HEADING, Part, SchemaOptions};
 
 const SKIP_VALIDATION: &str = "--no-schema-validation skips the validation";
 
@@ -58,11 +58,33 @@ pub(super) struct EncodingOptions {
     /// Accept any JSON for a JSON Schema, without validating it
     #[arg(long)]
     no_schema_validation: bool,
+    /// Encode records although their subject has rules, such as encryption, which only a serializer applies
+    #[arg(long, requires = "schema_registry")]
+    ignore_schema_rules: bool,
+    /// How Avro is written as JSON: logctl as `consume` prints it, or standard as in Avro's specification [default:
+    /// logctl, but input that is another value in the standard encoding is refused]
+    #[arg(long, value_enum, value_name = "FORM")]
+    avro_json: Option<AvroJsonName>,
+    /// Store keys without a schema ID, although the subject TOPIC-key exists
+    #[arg(long, conflicts_with = "key_subject")]
+    pub raw_key: bool,
+    /// Store values without a schema ID, although the subject TOPIC-value exists
+    #[arg(long, conflicts_with = "value_subject")]
+    pub raw_value: bool,
+    /// With --input-format json, store records although their schema IDs mean other schemas in this registry, or none
+    #[arg(long)]
+    pub accept_other_schemas: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum AvroJsonName {
+    Logctl,
+    Standard,
 }
 
 impl EncodingOptions {
-    pub fn has_registry(&self) -> bool {
-        self.schemas.registry.is_given()
+    pub fn registry(&self) -> &RegistryOptions {
+        &self.schemas.registry
     }
 }
 
@@ -71,19 +93,13 @@ impl EncodingOptions {
 pub(super) struct Encoders {
     pub key: Option<Encoder>,
     pub value: Option<Encoder>,
-}
-
-/// What `produce` is asked to store.
-#[derive(Clone, Copy)]
-pub(super) struct Records<'a> {
-    pub topic: &'a str,
-    pub may_have_keys: bool,
-    pub is_tombstone: bool,
-    pub empty_is_null: bool,
+    /// That of `--schema-registry`.
+    pub registry: Option<Registry>,
+    pub avro_json: Option<AvroJson>,
 }
 
 /// The options for either keys or values.
-struct Part<'a> {
+struct PartOptions<'a> {
     name: &'static str,
     file: Option<&'a Path>,
     subject: Option<&'a str>,
@@ -95,32 +111,34 @@ impl Encoders {
     pub async fn load(
         context: &Context,
         options: &EncodingOptions,
-        records: Records<'_>,
+        topic: &str,
+        is_tombstone: bool,
     ) -> Result<Encoders, Failure> {
-        let (topic, is_tombstone) = (records.topic, records.is_tombstone);
         let schemas = &options.schemas;
         let registry = schemas.registry(context).await?;
-        let key = Part {
+        let key = PartOptions {
             name: "key",
             file: schemas.key_schema.as_deref(),
             subject: options.key_subject.as_deref(),
             version: options.key_subject_version,
             message: schemas.key_message.as_deref(),
         };
-        let mut value = Part {
+        let mut value = PartOptions {
             name: "value",
             file: schemas.value_schema.as_deref(),
             subject: options.value_subject.as_deref(),
             version: options.value_subject_version,
             message: schemas.value_message.as_deref(),
         };
-        if is_tombstone && registry.is_some() && key.subject.is_none() {
+        if is_tombstone && registry.is_some() && key.subject.is_none() && !options.raw_key {
             let failure =
                 Failure::usage("--tombstone with --schema-registry requires --key-subject");
             return Err(failure.hint("if the topic's keys have no schema, omit --schema-registry"));
         }
         let default_subject = format!("{topic}-value");
-        if registry.is_some() && key.subject.is_none() && value.subject.is_none() {
+        let encodes_values = !options.raw_value && !is_tombstone;
+        if registry.is_some() && key.subject.is_none() && value.subject.is_none() && encodes_values
+        {
             if value.file.is_some() {
                 return Err(Failure::usage(
                     "--schema-registry with --value-schema requires --key-subject",
@@ -131,7 +149,7 @@ impl Encoders {
         if let Some(registry) = &registry
             && value.subject.is_none()
             && value.file.is_none()
-            && !is_tombstone
+            && encodes_values
         {
             match registry.has_subject(&default_subject).await.map_err(failure)? {
                 true => value.subject = Some(&default_subject),
@@ -141,14 +159,34 @@ impl Encoders {
                 )),
             }
         }
-        if let (Some(registry), None, None) = (&registry, key.subject, key.file) {
-            check_plain_keys(context, registry, records).await?;
+        let encoders = Encoders {
+            key: key.encoder(registry.as_ref(), options).await?,
+            value: value.encoder(registry.as_ref(), options).await?,
+            registry,
+            avro_json: options.avro_json.map(|name| match name {
+                AvroJsonName::Logctl => AvroJson::Logctl,
+                AvroJsonName::Standard => AvroJson::Standard,
+            }),
+        };
+        if encoders.avro_json.is_some() && encoders.is_empty() {
+            return Err(Failure::usage(
+                "--avro-json requires a schema from --schema-registry, --key-schema or --value-schema",
+            ));
         }
-        let validate = !options.no_schema_validation;
-        Ok(Encoders {
-            key: key.encoder(registry.as_ref(), validate).await?,
-            value: value.encoder(registry.as_ref(), validate).await?,
-        })
+        Ok(encoders)
+    }
+
+    pub fn of(&self, part: Part) -> Option<&Encoder> {
+        match part {
+            Part::Key => self.key.as_ref(),
+            Part::Value => self.value.as_ref(),
+        }
+    }
+
+    /// Whether a line can turn out to be in Avro's standard encoding, although other lines have fitted.
+    pub fn may_need_avro_json(&self) -> bool {
+        let mut encoders = self.key.iter().chain(&self.value);
+        self.avro_json.is_none() && encoders.any(Encoder::has_avro_bytes)
     }
 
     pub fn has_timed_out(&self) -> bool {
@@ -175,45 +213,26 @@ impl Encoders {
     }
 }
 
-/// A plain key neither replaces nor deletes a key that has a schema.
-async fn check_plain_keys(
-    context: &Context,
-    registry: &Registry,
-    records: Records<'_>,
-) -> Result<(), Failure> {
-    if !records.may_have_keys {
-        return Ok(());
-    }
-    let subject = format!("{}-key", records.topic);
-    let hint = format!("pass --key-subject {subject} to encode them");
-    match registry.has_subject(&subject).await {
-        Ok(false) => {}
-        Ok(true) if records.empty_is_null => {
-            let message = format!(
-                "the subject {subject:?} exists, so tombstones with plain keys would delete nothing"
-            );
-            return Err(Failure::usage(message).hint(format!("{hint}, or omit --schema-registry")));
-        }
-        Ok(true) => context.out.warn(&format!(
-            "the subject {subject:?} exists, but keys are stored as they are\n  hint: {hint}"
-        )),
-        Err(error) if error.concerns_one_schema() => context.out.warn(&format!(
-            "keys are stored as they are, but may have a schema: {error}"
-        )),
-        Err(error) => return Err(failure(error)),
-    }
-    Ok(())
-}
-
-impl Part<'_> {
+impl PartOptions<'_> {
     async fn encoder(
         &self,
         registry: Option<&Registry>,
-        validate: bool,
+        options: &EncodingOptions,
     ) -> Result<Option<Encoder>, Failure> {
         let schema = match (self.file, registry.zip(self.subject)) {
-            (Some(file), _) => Schema::read(file),
-            (None, Some((registry, subject))) => registry.subject(subject, self.version).await,
+            (Some(file), _) => Schema::read(file).map_err(failure)?,
+            (None, Some((registry, subject))) => {
+                let found = registry.subject_with_rules(subject, self.version).await;
+                let (schema, has_rules) = found.map_err(failure)?;
+                if has_rules && !options.ignore_schema_rules {
+                    let message = format!(
+                        "the subject {subject:?} has rules, such as encryption, which only a serializer applies"
+                    );
+                    return Err(Failure::new(Exit::Failed, message)
+                        .hint("--ignore-schema-rules stores the records without applying them"));
+                }
+                schema
+            }
             (None, None) if self.message.is_some() => {
                 let name = self.name;
                 return Err(Failure::usage(format!(
@@ -222,8 +241,7 @@ impl Part<'_> {
             }
             (None, None) => return Ok(None),
         };
-        let schema = schema.map_err(failure)?;
-        match Encoder::with_validation(&schema, self.message, validate) {
+        match Encoder::with_validation(&schema, self.message, !options.no_schema_validation) {
             Ok(encoder) => Ok(Some(encoder)),
             Err(error) if schema.format == Format::JsonSchema && self.message.is_none() => {
                 Err(failure(error).hint(SKIP_VALIDATION))
@@ -237,14 +255,15 @@ impl Part<'_> {
 pub(super) fn encode(
     encoder: Option<&Encoder>,
     json: Option<Bytes>,
-) -> Result<Option<Bytes>, String> {
+    form: Option<AvroJson>,
+) -> Result<Option<Bytes>, Rejection> {
     match (encoder, json) {
-        (Some(encoder), Some(json)) => match encoder.encode(&json) {
+        (Some(encoder), Some(json)) => match encoder.encode_as(&json, form) {
             Ok(bytes) => Ok(Some(bytes.into())),
             Err(why)
                 if encoder.validates() && serde_json::from_slice::<IgnoredAny>(&json).is_ok() =>
             {
-                Err(format!("{why}; {SKIP_VALIDATION}"))
+                Err(format!("{}; {SKIP_VALIDATION}", why.reason).into())
             }
             Err(why) => Err(why),
         },

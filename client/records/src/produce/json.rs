@@ -9,12 +9,13 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use jiff::Timestamp;
 use logd_client_core::{ConsumedRecord, Record};
-use logd_schemas::{Encoder, Format};
+use logd_schemas::{AvroJson, Format, Rejection};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 
 use super::encoding::{Encoders, encode};
+use crate::schemas::Part;
 
 /// The years 1973 to 5138. A recent time in seconds or microseconds is outside of it.
 const PLAUSIBLE_MS: Range<i64> = 100_000_000_000..100_000_000_000_000;
@@ -27,8 +28,7 @@ pub(super) fn line_bytes_max(record_bytes: usize) -> usize {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct JsonRecord {
-    #[serde(rename = "topic")]
-    _topic: Option<IgnoredAny>,
+    topic: Option<String>,
     partition: Option<i32>,
     #[serde(rename = "offset")]
     _offset: Option<IgnoredAny>,
@@ -44,10 +44,39 @@ struct JsonRecord {
     value_encoding: Option<String>,
     key_schema_id: Option<IgnoredAny>,
     value_schema_id: Option<IgnoredAny>,
-    #[serde(rename = "key_error")]
-    _key_error: Option<IgnoredAny>,
-    #[serde(rename = "value_error")]
-    _value_error: Option<IgnoredAny>,
+    key_schema_hash: Option<String>,
+    value_schema_hash: Option<String>,
+    key_error: Option<IgnoredAny>,
+    value_error: Option<IgnoredAny>,
+}
+
+/// A record, and what its line says about where it comes from.
+#[derive(Debug)]
+pub(super) struct DumpLine {
+    pub record: Record,
+    pub topic: Option<String>,
+    pub partition: Option<i32>,
+    /// `None` if the line has none.
+    pub timestamp_ms: Option<i64>,
+    key_schema_hash: Option<String>,
+    value_schema_hash: Option<String>,
+}
+
+impl DumpLine {
+    pub fn schema_hash(&self, part: Part) -> Option<&String> {
+        match part {
+            Part::Key => self.key_schema_hash.as_ref(),
+            Part::Value => self.value_schema_hash.as_ref(),
+        }
+    }
+}
+
+/// The fields of the key or of the value.
+struct Content {
+    json: Option<Value>,
+    encoding: Option<String>,
+    has_schema_id: bool,
+    has_error: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -67,13 +96,12 @@ pub(super) fn begins_document(line: &[u8]) -> bool {
     }
 }
 
-/// Returns the record and the partition that the line names; `None` for a blank line. A record without a timestamp gets
-/// `now_ms`.
+/// `None` for a blank line. A record without a timestamp gets `now_ms`.
 pub(super) fn parse(
     line: &[u8],
     now_ms: i64,
     encoders: &Encoders,
-) -> Result<Option<(Record, Option<i32>)>, String> {
+) -> Result<Option<DumpLine>, Rejection> {
     // Concatenated files have byte order marks after the first line.
     let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
     match line.trim_ascii_start().first() {
@@ -84,8 +112,50 @@ pub(super) fn parse(
         }
     }
     let json: JsonRecord = serde_json::from_slice(line).map_err(|error| describe(line, &error))?;
-    let timestamp = match (json.timestamp_ms, json.timestamp) {
-        // -1 is Kafka's value for no timestamp.
+    let timestamp_ms = timestamp_ms(json.timestamp_ms, json.timestamp)?;
+    let mut headers = Vec::new();
+    for header in json.headers.unwrap_or_default() {
+        let value = decode(header.value, header.value_encoding)
+            .map_err(|why| format!("header {:?} {why}", header.name))?;
+        headers.push((header.name, value));
+    }
+    let key = Content {
+        json: json.key,
+        encoding: json.key_encoding,
+        has_schema_id: json.key_schema_id.is_some(),
+        has_error: json.key_error.is_some(),
+    };
+    let value = Content {
+        json: json.value,
+        encoding: json.value_encoding,
+        has_schema_id: json.value_schema_id.is_some(),
+        has_error: json.value_error.is_some(),
+    };
+    let (key, value) = (
+        key.bytes(Part::Key, line, encoders),
+        value.bytes(Part::Value, line, encoders),
+    );
+    let record = ConsumedRecord {
+        topic: "".into(),
+        partition: -1,
+        offset: -1,
+        timestamp: timestamp_ms.unwrap_or(now_ms),
+        key: key.map_err(|why| why.after("the key"))?,
+        value: value.map_err(|why| why.after("the value"))?,
+        headers,
+    };
+    Ok(Some(DumpLine {
+        record: record.into(),
+        topic: json.topic,
+        partition: json.partition,
+        timestamp_ms,
+        key_schema_hash: json.key_schema_hash,
+        value_schema_hash: json.value_schema_hash,
+    }))
+}
+
+fn timestamp_ms(ms: Option<i64>, timestamp: Option<Value>) -> Result<Option<i64>, String> {
+    let ms = match (ms, timestamp) {
         (Some(ms), _) => ms,
         (None, Some(Value::String(text))) => text
             .parse::<Timestamp>()
@@ -95,69 +165,54 @@ pub(super) fn parse(
             let ms = other.as_i64().filter(|ms| PLAUSIBLE_MS.contains(ms));
             ms.ok_or("`timestamp` does not look like milliseconds since 1970; if it is, name it `timestamp_ms`")?
         }
-        (None, None) => now_ms,
+        (None, None) => return Ok(None),
     };
-    if timestamp < -1 {
-        return Err("the timestamp is before 1970".into());
+    // -1 is Kafka's value for no timestamp.
+    match ms < -1 {
+        true => Err("the timestamp is before 1970".into()),
+        false => Ok(Some(ms)),
     }
-    let mut headers = Vec::new();
-    for header in json.headers.unwrap_or_default() {
-        let value = decode(header.value, header.value_encoding)
-            .map_err(|why| format!("header {:?} {why}", header.name))?;
-        headers.push((header.name, value));
-    }
-    let content = |name: &str,
-                   value,
-                   encoding: Option<String>,
-                   id: Option<IgnoredAny>,
-                   encoder: Option<&Encoder>| {
+}
+
+impl Content {
+    /// The error continues "the key" or "the value".
+    fn bytes(
+        self,
+        part: Part,
+        line: &[u8],
+        encoders: &Encoders,
+    ) -> Result<Option<Bytes>, Rejection> {
+        let (name, encoder) = (part.name(), encoders.of(part));
         // Serializing it again would reorder fields and round numbers.
         let as_written = || match fields(line).find(|(field, _)| field == name) {
             Some((_, range)) => Ok(Some(Bytes::copy_from_slice(line[range].trim_ascii()))),
             None => Err("is not valid JSON".to_owned()),
         };
         let mut formats = Format::ALL.into_iter().map(Format::name);
-        let decoded_from = formats.find(|format| encoding.as_deref() == Some(*format));
-        let bytes = match (value, decoded_from) {
-            _ if id.is_some() && encoder.is_some_and(|encoder| !encoder.writes_prefix()) => {
-                Err(format!(
-                    "has a schema ID, which --{name}-schema would drop; pass --{name}-subject, or remove `{name}_schema_id`"
-                ))
-            }
+        let decoded_from = formats.find(|format| self.encoding.as_deref() == Some(*format));
+        let bytes = match (self.json, decoded_from) {
             (_, Some(format)) if encoder.is_none() => Err(format!(
                 "was decoded from {format}; pass --{name}-subject or --{name}-schema to encode it again"
             )),
+            _ if self.has_schema_id && encoder.is_none_or(|it| !it.writes_prefix()) => {
+                Err(format!(
+                    "has a schema ID, which would be dropped; pass --{name}-subject, or remove `{name}_schema_id`"
+                ))
+            }
+            _ if self.has_error && encoder.is_some() => Err(format!(
+                "has `{name}_error`, so it was not decoded and cannot be encoded again; restore this line without a schema"
+            )),
             (_, Some(_)) => as_written(),
-            (None, None) => decode(None, encoding),
-            (Some(Value::String(text)), None) => decode(Some(text), encoding),
-            _ if encoding.is_some() => Err("has an encoding, but is not a string".into()),
+            (None, None) => decode(None, self.encoding),
+            (Some(Value::String(text)), None) => decode(Some(text), self.encoding),
+            _ if self.encoding.is_some() => Err("has an encoding, but is not a string".into()),
             _ => as_written(),
         };
-        let bytes = bytes.and_then(|bytes| encode(encoder, bytes));
-        bytes.map_err(|why| format!("the {name} {why}"))
-    };
-    let record = ConsumedRecord {
-        topic: "".into(),
-        partition: -1,
-        offset: -1,
-        timestamp,
-        key: content(
-            "key",
-            json.key,
-            json.key_encoding,
-            json.key_schema_id,
-            encoders.key.as_ref(),
-        )?,
-        value: content(
-            "value",
-            json.value,
-            json.value_encoding,
-            json.value_schema_id,
-            encoders.value.as_ref(),
-        )?,
-        headers,
-    };
-    Ok(Some((record.into(), json.partition)))
+        let form = decoded_from
+            .map(|_| AvroJson::Logctl)
+            .or(encoders.avro_json);
+        encode(encoder, bytes?, form)
+    }
 }
 
 fn decode(text: Option<String>, encoding: Option<String>) -> Result<Option<Bytes>, String> {
@@ -207,9 +262,13 @@ fn describe(line: &[u8], error: &serde_json::Error) -> String {
 mod tests {
     use super::*;
 
+    fn parsed(line: &str) -> Option<(Record, Option<i32>)> {
+        let parsed = parse(line.as_bytes(), 7, &Encoders::default()).unwrap();
+        parsed.map(|line| (line.record, line.partition))
+    }
+
     #[test]
     fn only_the_value_is_required() {
-        let parsed = |line: &str| parse(line.as_bytes(), 7, &Encoders::default()).unwrap();
         let plain = Record::value("v").timestamp(7);
         assert_eq!(parsed("\u{feff}{\"value\":\"v\"}\r"), Some((plain, None)));
         let line = r#"{"key":"k","value":null,"partition":2,"timestamp":"1970-01-01T00:00:01Z"}"#;
@@ -236,8 +295,11 @@ mod tests {
             (r#"{"value":"","key_encoding":"hex"}"#, "the key has the"),
             (r#"{"value":"","timestamp":"now"}"#, "is not like"),
             (r#"{"value":"","timestamp_ms":-2}"#, "before 1970"),
+            (r#"{"value":"{}","value_schema_id":7}"#, "would be dropped"),
         ] {
-            let error = parse(line.as_bytes(), 0, &Encoders::default()).unwrap_err();
+            let error = parse(line.as_bytes(), 0, &Encoders::default())
+                .unwrap_err()
+                .reason;
             assert!(error.contains(expected), "{line}: {error}");
         }
     }
@@ -247,9 +309,6 @@ mod tests {
         let value = r#"{"z": 1.10, "value": ["},", 123456789012345678901234567890]}"#;
         let line = format!(r#" {{ "timestamp":1700000000123, "value" : {value} ,"key":42}}"#);
         let record = Record::value(value).key("42").timestamp(1_700_000_000_123);
-        assert_eq!(
-            parse(line.as_bytes(), 0, &Encoders::default()),
-            Ok(Some((record, None)))
-        );
+        assert_eq!(parsed(&line), Some((record, None)));
     }
 }

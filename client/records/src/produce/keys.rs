@@ -13,12 +13,14 @@ pub(super) enum KeyProblem {
 }
 
 impl KeyProblem {
-    /// Completes a sentence that starts with "line N".
+    /// The reason to refuse the line.
     pub(super) fn describe(self) -> &'static str {
         match self {
-            KeyProblem::NoDelimiter => "has no key delimiter (-K), so it has no key",
+            KeyProblem::NoDelimiter => {
+                "it has no key delimiter (-K); --no-require-key stores it without a key"
+            }
             KeyProblem::OtherSeparator => {
-                "has an unquoted comma, semicolon or tab in its key: check that -K is the file's separator"
+                "its key has an unquoted comma, semicolon or tab; if -K is the file's separator, pass --no-require-key"
             }
         }
     }

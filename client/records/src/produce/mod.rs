@@ -4,9 +4,13 @@
 //! its line or file, and makes the exit code 1. Ctrl-C stops reading and waits for what is on its
 //! way, as long as brokers acknowledge records.
 //!
+//! A problem that concerns the input as a whole ends the command. A file that can have one in a later line is read
+//! twice, so that nothing of it is stored then.
+//!
 //! Not here: how lines are cut (`lines`) and text is read (`text`); creating the
 //! topic, since a misspelt name should be an error.
 
+mod dump;
 mod encoding;
 mod json;
 mod key_versions;
@@ -14,16 +18,18 @@ mod keys;
 mod limit;
 mod outcome;
 mod placement;
-mod plain_values;
-mod restore;
 mod source;
+mod subjects;
 mod surprise;
 mod table;
 
+use std::fs::File;
+use std::io::{self, Seek, SeekFrom};
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use dump::{DumpCheck, IgnoredField};
 use encoding::{Encoders, EncodingOptions, encode};
 use encoding_rs::Encoding;
 use key_versions::KeyVersionCheck;
@@ -38,11 +44,12 @@ use logctl_common::signals::Signals;
 use logd_client_core::error::{AdminError, SendError};
 use logd_client_core::{Acks, Client, Delivery, Producer, Record, TopicSetting};
 use logd_client_tools::inspect::partitioners::{self, Partitioner};
+use logd_schemas::Rejection;
 use logd_schemas::limits::JSON_BYTES_MAX;
-use outcome::{Origin, Refused, collect, conclude};
+use outcome::{Origin, Refused, collect, conclude, stop_at};
 use placement::PlacementCheck;
-use plain_values::PlainValueCheck;
 use source::Input;
+use subjects::SubjectCheck;
 use surprise::Surprises;
 use table::{RowClassifier, RowKind, TableFormat};
 use tokio::sync::{mpsc, watch};
@@ -62,13 +69,15 @@ pub struct Options {
     /// Key for all records
     #[arg(short, long, conflicts_with = "key_delimiter")]
     key: Option<String>,
-    /// Split each line into key and value at the first DELIM (key.separator); a line without DELIM gets a null key
-    /// and a warning
+    /// Split each line into key and value at the first DELIM (key.separator)
     #[arg(short = 'K', long, value_name = "DELIM", value_parser = delimiter)]
     key_delimiter: Option<String>,
-    /// Reject a line without DELIM or, with --csv, with another unquoted separator in its key, instead of warning
+    /// Reject a line without DELIM or, with --csv, with another unquoted separator in its key; this is the default
     #[arg(long, requires = "key_delimiter")]
     require_key: bool,
+    /// Store such lines; one without DELIM gets a null key
+    #[arg(long, requires = "key_delimiter", conflicts_with = "require_key")]
+    no_require_key: bool,
     /// Header for all records; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = args::key_value)]
     headers: Vec<(String, String)>,
@@ -93,6 +102,13 @@ pub struct Options {
     /// key
     #[arg(long, conflicts_with = "partition")]
     keep_partitions: bool,
+    /// With --input-format json, store records that are older than the topic's retention, which can delete them at once
+    #[arg(long)]
+    accept_expired: bool,
+    /// With --input-format json, ignore this field: topic merges the lines of several topics, and timestamp gives each
+    /// record the current time; may be repeated
+    #[arg(long = "ignore-field", value_enum, value_name = "FIELD")]
+    ignored_fields: Vec<IgnoredField>,
     /// Produce each of these files as a single record (- for stdin)
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["file", "key_delimiter"])]
     whole: Vec<PathBuf>,
@@ -135,14 +151,38 @@ enum InputFormat {
 }
 
 impl Options {
+    /// Whether an option says how records find their partitions.
+    fn is_placed(&self) -> bool {
+        self.partitioner.is_some() || self.partition.is_some() || self.keep_partitions
+    }
+
+    fn requires_key(&self) -> bool {
+        self.key_delimiter.is_some() && (self.require_key || !self.no_require_key)
+    }
+
+    fn table_format(&self) -> TableFormat {
+        TableFormat {
+            csv: self.csv,
+            has_header: self.skip_header,
+            has_key_column: self.key_delimiter.is_some(),
+            exact: self.exact,
+        }
+    }
+
     /// Rejects the conflicts that depend on the value of `--input-format`.
     fn check_input_format(&self) -> Result<(), Failure> {
         if self.input_format == InputFormat::Text {
-            return match self.keep_partitions {
-                true => Err(Failure::usage(
-                    "--keep-partitions requires --input-format json",
-                )),
-                false => Ok(()),
+            let json_options = [
+                ("--keep-partitions", self.keep_partitions),
+                ("--accept-expired", self.accept_expired),
+                ("--accept-other-schemas", self.schemas.accept_other_schemas),
+                ("--ignore-field", !self.ignored_fields.is_empty()),
+            ];
+            return match json_options.iter().find(|(_, is_set)| *is_set) {
+                Some((flag, _)) => Err(Failure::usage(format!(
+                    "{flag} requires --input-format json"
+                ))),
+                None => Ok(()),
             };
         }
         let text_options = [
@@ -187,15 +227,8 @@ fn acks(text: &str) -> Result<Acks, String> {
 pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     options.check_input_format()?;
     source::check(&options.whole)?;
-    let records = encoding::Records {
-        topic: &options.topic,
-        may_have_keys: options.key.is_some()
-            || options.key_delimiter.is_some()
-            || options.input_format == InputFormat::Json,
-        is_tombstone: options.tombstone,
-        empty_is_null: options.empty_is_null,
-    };
-    let encoders = Encoders::load(context, &options.schemas, records).await?;
+    let encoders =
+        Encoders::load(context, &options.schemas, &options.topic, options.tombstone).await?;
     let client = context.connect_to_store().await?;
     let info = match lookup::topic(&client.admin(), &options.topic).await {
         // A similar name is probably the source of the dump.
@@ -215,14 +248,13 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     let input = source::input(context.out, &options)?;
     let settings = topic_settings(&client, &options.topic, context.out).await?;
     let limit = Limit::new(&options.topic, &settings, options.max_record_size);
-    let is_placed =
-        options.partitioner.is_some() || options.partition.is_some() || options.keep_partitions;
-    let placement = (!is_placed).then(|| PlacementCheck {
+    let is_compacted = partitioners::is_compacted(&settings);
+    let placement = (!options.is_placed()).then(|| PlacementCheck {
         admin: client.admin(),
         topic: &info,
-        is_compacted: partitioners::is_compacted(&settings),
+        is_compacted,
+        expects_tombstones: options.empty_is_null,
         timeout: context.timeout(),
-        out: context.out,
     });
     let key_versions = options.schemas.key_subject.is_some().then(|| {
         let is_selected = options.schemas.key_subject_version.is_some();
@@ -230,8 +262,8 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
             client.admin(),
             &info,
             is_selected,
+            is_compacted,
             context.timeout(),
-            context.out,
         )
     });
     let bytes_max = match options.input_format {
@@ -251,10 +283,6 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         encoding: options.encoding,
         out: context.out,
     };
-    if let (true, Input::Lines(Source::File(file))) = (options.keep_partitions, &input) {
-        restore::check_partitions(file, reading, &encoders, &info).await?;
-        encoders.check_time(&"a line")?;
-    }
     let policy = context.store_policy();
     let producer = client
         .producer()
@@ -283,21 +311,12 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         partitions: info.partitions.len(),
         placement,
         key_versions,
-        plain_values: (encoders.value.is_none() && !options.schemas.has_registry()).then(|| {
-            PlainValueCheck {
-                context,
-                admin: client.admin(),
-                topic: &info,
-            }
-        }),
+        subjects: SubjectCheck::new(context, client.admin(), &info, &options.schemas, &encoders),
+        dump: DumpCheck::new(&info, &settings, &options),
+        is_dry_run: false,
         limit,
         reading,
-        rows: RowClassifier::new(TableFormat {
-            csv: options.csv,
-            has_header: options.skip_header,
-            has_key_column: options.key_delimiter.is_some(),
-            exact: options.exact,
-        }),
+        rows: RowClassifier::new(options.table_format()),
         before_first_json: true,
         out: context.out,
         handover,
@@ -341,7 +360,7 @@ async fn topic_settings(
         Err(AdminError::Request(error)) if error.is_unreachable() => return Err(error.into()),
         Err(error) if error.kafka_code() == Some(logd_client_core::ErrorCode::TopicAuthorizationFailed) => {}
         Err(error) => out.warn(&format!(
-            "cannot read the topic's size limit and cleanup policy, so Kafka's defaults are assumed: {error}"
+            "cannot read the topic's size limit, retention and cleanup policy, so Kafka's defaults are assumed: {error}"
         )),
     }
     Ok(Vec::new())
@@ -356,7 +375,10 @@ struct Feed<'a> {
     /// Runs before the first record that it concerns.
     placement: Option<PlacementCheck<'a>>,
     key_versions: Option<KeyVersionCheck<'a>>,
-    plain_values: Option<PlainValueCheck<'a>>,
+    subjects: SubjectCheck<'a>,
+    dump: DumpCheck<'a>,
+    /// Records are checked, but not sent.
+    is_dry_run: bool,
     limit: Limit,
     reading: Reading,
     rows: RowClassifier,
@@ -372,13 +394,42 @@ struct Feed<'a> {
 impl Feed<'_> {
     async fn all(&mut self, input: Input) -> Result<(), Failure> {
         match input {
-            Input::Lines(source) => self.lines(source).await,
+            Input::Lines(source) => {
+                let is_dump = self.options.input_format == InputFormat::Json;
+                if let Source::File(file) = &source
+                    && (is_dump || self.encoders.may_need_avro_json())
+                {
+                    Box::pin(self.dry_run(file)).await?;
+                }
+                self.lines(source).await
+            }
             Input::Files => self.files().await,
             Input::Tombstone => {
                 let record = addressed(self.key(), None, self.options);
                 self.encode_and_send(Origin::Tombstone, record).await
             }
         }
+    }
+
+    /// Fails if producing the file would end before its last line. Restores the file's position.
+    async fn dry_run(&mut self, mut file: &File) -> Result<(), Failure> {
+        let unreadable = |error: io::Error| Failure::io("cannot read lines", &error);
+        let start = file.stream_position().map_err(unreadable)?;
+        let source = Source::File(file.try_clone().map_err(unreadable)?);
+        let out = self.out;
+        (self.is_dry_run, self.out.quiet, self.reading.out.quiet) = (true, true, true);
+        let checked = self.lines(source).await;
+        (self.is_dry_run, self.out, self.reading.out) = (false, out, out);
+        // The second pass reports the problems of single lines.
+        self.rows = RowClassifier::new(self.options.table_format());
+        (self.refused, self.surprises) = Default::default();
+        (self.noted_line_break, self.noted_blank_line) = (false, false);
+        checked?;
+        if self.options.keep_partitions {
+            self.dump.check_partition_count()?;
+        }
+        file.seek(SeekFrom::Start(start)).map_err(unreadable)?;
+        Ok(())
     }
 
     fn key(&self) -> Option<Bytes> {
@@ -439,6 +490,9 @@ impl Feed<'_> {
             }
             RowKind::Blank => self.note_blank(&origin),
             RowKind::Data(_) if self.is_blank_json(&text) => self.note_blank(&origin),
+            RowKind::Data(_) if text.is_empty() && self.options.requires_key() => {
+                self.note_blank(&origin)
+            }
             RowKind::Data(warning) => {
                 if let Some(warning) = warning {
                     self.surprises.add(warning, &origin);
@@ -479,13 +533,9 @@ impl Feed<'_> {
             self.surprises.look_at_line(&text, &origin, is_csv);
         }
         let (record, problem) = parse_line(text, self.options);
-        match problem {
-            Some(problem) if self.options.require_key => {
-                self.refused.add(&origin, &problem.describe());
-                return Ok(());
-            }
-            Some(problem) => self.surprises.add(problem.describe(), &origin),
-            None => {}
+        if let Some(problem) = problem.filter(|_| self.options.requires_key()) {
+            self.refused.add(&origin, &problem.describe());
+            return Ok(());
         }
         self.encode_and_send(origin, record).await
     }
@@ -499,12 +549,38 @@ impl Feed<'_> {
             return Err(Failure::new(Exit::Failed, message).hint(hint));
         }
         self.before_first_json &= text.trim_ascii().is_empty();
-        match self.json_record(text) {
-            Ok(Some(record)) => return self.send(origin, record).await,
-            Ok(None) => {}
-            Err(reason) => self.refused.add(&origin, &reason),
+        let now_ms = jiff::Timestamp::now().as_millisecond();
+        let mut line = match json::parse(text, now_ms, self.encoders) {
+            Ok(Some(line)) => line,
+            Ok(None) => return Ok(()),
+            Err(rejection) => return self.reject(&origin, &rejection),
+        };
+        if self
+            .options
+            .ignored_fields
+            .contains(&IgnoredField::Timestamp)
+        {
+            line.timestamp_ms = None;
+            line.record = line.record.timestamp(now_ms);
         }
-        self.encoders.check_time(&origin)
+        self.dump.line(&line, &origin, now_ms)?;
+        self.subjects.check_ids(&line, &origin).await?;
+        match self.placed(line.record, line.partition) {
+            Ok(record) => self.send(origin, record).await,
+            Err(reason) => self.reject(&origin, &reason.into()),
+        }
+    }
+
+    /// Refuses a record. Fails if the other lines cannot be trusted or encoded either.
+    fn reject(&mut self, origin: &Origin, rejection: &Rejection) -> Result<(), Failure> {
+        if rejection.may_be_standard_avro {
+            return Err(stop_at(origin, &rejection.reason).hint(
+                "pass --avro-json standard if the input is in the JSON encoding of Avro's specification, with one character \
+                 for each byte, or --avro-json logctl if it has bytes in base64 and decimals in digits",
+            ));
+        }
+        self.refused.add(origin, &rejection.reason);
+        self.encoders.check_time(origin)
     }
 
     /// Quotes the line, so that a title or data in place of the header is noticed.
@@ -513,15 +589,11 @@ impl Feed<'_> {
         self.out.note(&format!("skipped {origin}: {text:.70}"));
     }
 
-    /// `None` for a blank line.
-    fn json_record(&self, line: &[u8]) -> Result<Option<Record>, String> {
-        let now_ms = jiff::Timestamp::now().as_millisecond();
-        let Some((record, partition)) = json::parse(line, now_ms, self.encoders)? else {
-            return Ok(None);
-        };
+    /// Applies the options to the record of a JSON line, which may name a `partition`.
+    fn placed(&self, record: Record, partition: Option<i32>) -> Result<Record, String> {
         let record = with_options(record, self.options);
         if !self.options.keep_partitions {
-            return Ok(Some(record));
+            return Ok(record);
         }
         let partition = partition.ok_or("--keep-partitions requires the field `partition`")?;
         if !usize::try_from(partition).is_ok_and(|index| index < self.partitions) {
@@ -530,7 +602,7 @@ impl Feed<'_> {
                 self.options.topic
             ));
         }
-        Ok(Some(record.partition(partition)))
+        Ok(record.partition(partition))
     }
 
     async fn files(&mut self) -> Result<(), Failure> {
@@ -559,20 +631,18 @@ impl Feed<'_> {
         if self.encoders.is_empty() {
             return self.send(origin, record).await;
         }
-        let key = encode(self.encoders.key.as_ref(), record.key_bytes().cloned());
-        let value = encode(self.encoders.value.as_ref(), record.value_bytes().cloned());
-        let reason = match (key, value) {
-            (Ok(key), Ok(value)) => {
-                return self.send(origin, addressed(key, value, self.options)).await;
-            }
-            (Err(why), _) => format!("the key {why}"),
-            (_, Err(why)) => format!("the value {why}"),
-        };
-        self.refused.add(&origin, &reason);
-        self.encoders.check_time(&origin)
+        let (encoders, form) = (self.encoders, self.encoders.avro_json);
+        let key = encode(encoders.key.as_ref(), record.key_bytes().cloned(), form);
+        let value = encode(encoders.value.as_ref(), record.value_bytes().cloned(), form);
+        match (key, value) {
+            (Ok(key), Ok(value)) => self.send(origin, addressed(key, value, self.options)).await,
+            (Err(why), _) => self.reject(&origin, &why.after("the key")),
+            (_, Err(why)) => self.reject(&origin, &why.after("the value")),
+        }
     }
 
     async fn send(&mut self, origin: Origin, record: Record) -> Result<(), Failure> {
+        self.subjects.check_prefixes(&record, &origin).await?;
         if let Some(check) = &mut self.key_versions {
             match check.run(&record).await {
                 Ok(None) => {}
@@ -588,11 +658,8 @@ impl Feed<'_> {
             let deleted = deleted.filter(|_| self.options.tombstone);
             check.run(deleted, &record).await?;
         }
-        if let Some(check) = self
-            .plain_values
-            .take_if(|_| PlainValueCheck::concerns(&record))
-        {
-            check.run().await;
+        if self.is_dry_run {
+            return Ok(());
         }
         match self.producer.send(&self.options.topic, record).await {
             Ok(delivery) => {

@@ -36,6 +36,12 @@ impl fmt::Display for Origin {
     }
 }
 
+/// Ends the command at a record whose problem the rest of the input probably shares. Storing only the others would
+/// leave gaps that a second attempt fills out of order.
+pub(super) fn stop_at(origin: &Origin, why: &str) -> Failure {
+    Failure::new(Exit::Failed, format!("stopped at {origin}: {why}"))
+}
+
 /// Records that never got as far as the producer.
 #[derive(Debug, Default)]
 pub(super) struct Refused {

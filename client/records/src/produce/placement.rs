@@ -1,33 +1,37 @@
-//! Reports when the default partitioner would not put keys where the topic already has them.
+//! Refuses to write when the default partitioner would not put keys where the topic already has them.
 
 use std::time::Duration;
 
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::output::Out;
-use logd_client_core::{Admin, Record, TopicInfo};
+use logd_client_core::{Admin, ErrorCode, Record, TopicInfo};
 use logd_client_tools::inspect::partitioners::{self, Finding, Partitioner};
 
 pub(super) struct PlacementCheck<'a> {
     pub admin: Admin,
     pub topic: &'a TopicInfo,
     pub is_compacted: bool,
+    /// Tombstones may follow other records, which must not be stored before the check.
+    pub expects_tombstones: bool,
     pub timeout: Duration,
-    pub out: Out,
 }
 
 impl PlacementCheck<'_> {
     /// Whether the record is meant to replace or delete earlier ones.
     pub fn concerns(&self, record: &Record) -> bool {
-        record.key_bytes().is_some() && (self.is_compacted || record.value_bytes().is_none())
+        record.key_bytes().is_some() && (self.is_compacted || self.deletes(record))
     }
 
-    /// Fails if a tombstone for `deleted` would miss that key. Without such a key it only warns.
+    fn deletes(&self, record: &Record) -> bool {
+        self.expects_tombstones || record.value_bytes().is_none()
+    }
+
+    /// Fails if a tombstone for `deleted` would miss that key or, without such a key, if any key is elsewhere.
     pub async fn run(self, deleted: Option<&str>, record: &Record) -> Result<(), Failure> {
         // With a schema, the stored key differs from its text.
         let key = deleted.and(record.key_bytes()).map(|key| &key[..]);
         let name = &self.topic.name;
         match partitioners::check(&self.admin, self.topic, key, self.timeout).await {
-            Ok(Finding::Fits) => {}
+            Ok(Finding::Fits) => Ok(()),
             Ok(Finding::MissesKey {
                 partitions,
                 instead,
@@ -41,25 +45,33 @@ impl PlacementCheck<'_> {
                 let options = Vec::from_iter(partitions.iter().map(|at| format!("-p {at}")));
                 let by_partition = || format!("pass {}", options.join(", and then "));
                 let hint = instead.map_or_else(by_partition, advice);
-                return Err(Failure::new(Exit::Failed, message).hint(hint));
+                Err(Failure::new(Exit::Failed, message).hint(hint))
             }
             Ok(Finding::Differs { instead }) => {
                 let unknown =
                     "partitions were added, or producers differ; pass --partitioner or -p";
                 let hint = instead.map_or_else(|| unknown.to_owned(), advice);
-                self.out.warn(&format!(
+                let message = format!(
                     "{name} has keys in other partitions than the default partitioner chooses, so these records may \
-                     not replace or delete them\n  hint: {hint}"
-                ));
+                     not replace or delete them"
+                );
+                Err(Failure::new(Exit::Failed, message).hint(hint))
             }
-            Err(error) if deleted.is_some() => self.out.warn(&format!(
-                "cannot check that the default partitioner chooses the key's partition: {error}\n  \
-                 hint: pass the --partitioner of the topic's producers"
-            )),
             // Producing needs no permission to read.
-            Err(_) => {}
+            Err(error)
+                if error.kafka_code() == Some(ErrorCode::TopicAuthorizationFailed)
+                    && !self.deletes(record) =>
+            {
+                Ok(())
+            }
+            Err(error) => {
+                let message = format!(
+                    "cannot check that the default partitioner chooses the partitions of {name}'s keys: {error}"
+                );
+                Err(Failure::new(Failure::from(error).exit(), message)
+                    .hint("pass the --partitioner of the topic's producers"))
+            }
         }
-        Ok(())
     }
 }
 

@@ -25,6 +25,8 @@ pub struct SchemaKeys {
     has_skipped: bool,
     /// The data after the prefix, the schema ID and the partition.
     live: BTreeSet<(Vec<u8>, u32, i32)>,
+    /// The schema IDs of all keys that were read with a value.
+    schemas: BTreeSet<u32>,
 }
 
 impl SchemaKeys {
@@ -43,6 +45,7 @@ impl SchemaKeys {
                 bytes_left: SEARCH_BYTES_MAX,
                 has_skipped: false,
                 live: BTreeSet::new(),
+                schemas: BTreeSet::new(),
             };
             scan(admin, topic, false, keys, timeout).await
         })
@@ -60,6 +63,11 @@ impl SchemaKeys {
         };
         let same = (data.to_vec(), 0, 0)..=(data.to_vec(), u32::MAX, i32::MAX);
         Vec::from_iter(self.live.range(same).map(|(_, id, _)| *id))
+    }
+
+    /// Whether a key that was read has another schema than this one.
+    pub fn has_other_schema(&self, id: u32) -> bool {
+        self.schemas.iter().any(|other| *other != id)
     }
 
     fn may_read(&self) -> bool {
@@ -90,6 +98,7 @@ impl Scanner for SchemaKeys {
         let visited = batches.visit(log.end, deadline, &mut |record: &Record<'_>| {
             if let Some((id, data)) = record.key.and_then(split) {
                 let key = (data.to_vec(), id, partition);
+                self.schemas.extend(record.value.map(|_| id));
                 match record.value {
                     Some(_) => self.live.insert(key),
                     None => self.live.remove(&key),
