@@ -46,6 +46,9 @@ pub struct ExportOptions {
     /// Also export subjects, and write their schemas to files in this directory
     #[arg(long, value_name = "DIRECTORY")]
     subjects: Option<PathBuf>,
+    /// Omit the retention and cleanup policy that topics inherit from the brokers
+    #[arg(long)]
+    overrides_only: bool,
     #[command(flatten, next_help_heading = REGISTRY_HEADING)]
     registry: RegistryOptions,
 }
@@ -254,7 +257,11 @@ pub async fn export(context: &Context, options: ExportOptions) -> Result<Exit, F
     if options.subjects.is_none() && options.registry.is_given() {
         return Err(Failure::usage("--schema-registry requires --subjects"));
     }
-    let mut export = resources::export(&context.connect().await?.admin()).await?;
+    let settings = match options.overrides_only {
+        true => resources::TopicSettings::Overrides,
+        false => resources::TopicSettings::WithRetention,
+    };
+    let mut export = resources::export(&context.connect().await?.admin(), settings).await?;
     if let Some(directory) = &options.subjects {
         let client = RegistryClient::new(&options.registry.settings(context).await?)?;
         let mut warnings = Vec::new();

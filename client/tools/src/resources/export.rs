@@ -1,4 +1,4 @@
-//! Writes a cluster's resources as a file that applies without a change. Pure.
+//! Writes a cluster's resources as a file that declares exactly what was read. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;

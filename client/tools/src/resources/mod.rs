@@ -20,4 +20,4 @@ pub use diff::Plan;
 pub use export::Export;
 pub use load::LoadError;
 pub use model::{Declared, Problem, Resources, Subject, SubjectReference, Topic};
-pub use remote::{Mode, PlanError, execute, export, plan};
+pub use remote::{Mode, PlanError, TopicSettings, execute, export, plan};

@@ -18,6 +18,21 @@ use super::model::{
 /// The number of DescribeConfigs requests, or of logins, in flight.
 const CONCURRENCY: usize = 16;
 
+/// With another cluster's defaults for these, a topic could delete records that it keeps here.
+const RETENTION: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
+
+/// The same, for a compacted topic.
+const COMPACTION: [&str; 2] = ["delete.retention.ms", "min.compaction.lag.ms"];
+
+/// Which of a topic's settings are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicSettings {
+    /// Those that the topic sets itself.
+    Overrides,
+    /// Also the retention and cleanup policy that it inherits from the brokers.
+    WithRetention,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// Create and update.
@@ -55,8 +70,11 @@ pub fn plan<'a>(
         if let Some(topics) = &file.topics {
             let mut names: Vec<&String> = topics.iter().map(|topic| &topic.value.name).collect();
             names.sort();
-            let is_declared = |topic: &TopicInfo| names.binary_search(&&topic.name).is_ok();
-            read_topics(admin, &mut cluster, &is_declared).await?;
+            let of_declared = |topic: &TopicInfo| {
+                let is_declared = names.binary_search(&&topic.name).is_ok();
+                is_declared.then_some(TopicSettings::Overrides)
+            };
+            read_topics(admin, &mut cluster, &of_declared).await?;
         }
         if file.users.is_some() {
             read_users(admin, &mut cluster).await?;
@@ -90,9 +108,9 @@ pub fn plan<'a>(
 ///
 /// # Errors
 /// If the cluster cannot be read.
-pub async fn export(admin: &Admin) -> Result<Export, AdminError> {
+pub async fn export(admin: &Admin, settings: TopicSettings) -> Result<Export, AdminError> {
     let mut cluster = Snapshot::default();
-    read_topics(admin, &mut cluster, &|_| true).await?;
+    read_topics(admin, &mut cluster, &|_| Some(settings)).await?;
     read_users(admin, &mut cluster).await?;
     read_quotas(admin, &mut cluster).await?;
     cluster.acls = match raw::describe_acls(admin, &mut cluster.omitted).await {
@@ -169,10 +187,10 @@ fn new_topic(topic: &Topic) -> NewTopic {
 async fn read_topics(
     admin: &Admin,
     cluster: &mut Snapshot,
-    needs_config: &(dyn Fn(&TopicInfo) -> bool + Sync),
+    settings_of: &(dyn Fn(&TopicInfo) -> Option<TopicSettings> + Sync),
 ) -> Result<(), AdminError> {
     for batch in admin.list_topics().await?.chunks(CONCURRENCY) {
-        let read = |topic| read_topic(admin, topic, needs_config(topic));
+        let read = |topic| read_topic(admin, topic, settings_of(topic));
         let reads: Vec<_> = batch.iter().map(read).collect();
         for (topic, (existing, omitted)) in batch.iter().zip(try_join_all(reads).await?) {
             cluster.topics.insert(topic.name.clone(), existing);
@@ -186,12 +204,21 @@ async fn read_topics(
 async fn read_topic(
     admin: &Admin,
     topic: &TopicInfo,
-    with_config: bool,
+    wanted: Option<TopicSettings>,
 ) -> Result<(ExistingTopic, Vec<String>), AdminError> {
     let (name, mut config, mut omitted) = (&topic.name, BTreeMap::new(), Vec::new());
-    if with_config && !topic.internal {
-        let settings = admin.topic_settings(name).await?.into_iter();
-        for setting in settings.filter(|setting| setting.is_own) {
+    if let Some(wanted) = wanted.filter(|_| !topic.internal) {
+        let settings = admin.topic_settings(name).await?;
+        let is_compacted = settings.iter().any(|setting| {
+            let policy = setting.value.as_deref().unwrap_or_default();
+            setting.name == "cleanup.policy" && policy.contains("compact")
+        });
+        let is_kept = |key: &str| {
+            wanted == TopicSettings::WithRetention
+                && (RETENTION.contains(&key) || (is_compacted && COMPACTION.contains(&key)))
+        };
+        let settings = settings.into_iter();
+        for setting in settings.filter(|setting| setting.is_own || is_kept(&setting.name)) {
             match setting.value {
                 Some(value) => drop(config.insert(setting.name, value)),
                 None => omitted.push(format!(
