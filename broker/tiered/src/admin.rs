@@ -1,6 +1,7 @@
 //! The gRPC service `Backup`.
 
 use crate::context::{TaskId, TieredContext};
+use crate::defaults::RecordDefaults;
 use crate::error::{RemoteError, Result};
 use crate::remote_partition::{RemotePartition, log_key};
 use crate::status::{cluster_status, local_status};
@@ -393,6 +394,17 @@ impl Backup for BackupService {
         let partitions =
             restore::led_partitions(self.authorize(&request, OperatorPermission::Describe)?);
         Ok(Response::new(api::ListLedPartitionsResponse { partitions }))
+    }
+
+    async fn describe_topic_defaults(
+        &self,
+        request: Request<api::DescribeTopicDefaultsRequest>,
+    ) -> RpcResult<api::DescribeTopicDefaultsResponse> {
+        let context = self.authorize(&request, OperatorPermission::Describe)?;
+        let RecordDefaults(defaults) = RecordDefaults::local(context, &context.cluster.view());
+        Ok(Response::new(api::DescribeTopicDefaultsResponse {
+            defaults: defaults.into_iter().collect(),
+        }))
     }
 
     async fn check_bucket(

@@ -2,6 +2,7 @@
 
 use crate::bucket::{DELETION_MARKERS, OWNERS, Provider};
 use crate::context::{LocalObjectLookup, TaskState, TieredContext};
+use crate::defaults::RecordDefaults;
 use crate::error::{RemoteError, Result};
 use crate::metadata_backup;
 use crate::ownership::Ownership;
@@ -72,7 +73,8 @@ impl MetadataUploader {
         let is_due = is_time || is_requested || has_schemas != self.has_schemas;
         if view.applied > known.metadata.uploaded_index && is_due {
             context.directory.check_probe(context.probe()?).await?;
-            metadata_backup::write(&context.directory, &view).await?;
+            let defaults = RecordDefaults::of_cluster(context, &view).await;
+            metadata_backup::write(&context.directory, &view, defaults).await?;
             let status = &mut task.progress.lock().metadata;
             (status.uploaded_index, status.uploaded_ms) = (view.applied, now);
             (self.needs_pruning, self.has_schemas) = (true, has_schemas);

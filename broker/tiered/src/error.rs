@@ -8,6 +8,16 @@ use tonic::Status;
 
 pub type Result<T, E = RemoteError> = std::result::Result<T, E>;
 
+const NAMES_SHOWN_MAX: usize = 10;
+
+/// The first names of a list that can be too long for a message.
+pub(crate) fn abridged(names: &[String]) -> String {
+    match names.len().checked_sub(NAMES_SHOWN_MAX) {
+        Some(more @ 1..) => format!("{} and {more} more", names[..NAMES_SHOWN_MAX].join(", ")),
+        _ => names.join(", "),
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteError {
     #[error("object {0} is missing")]

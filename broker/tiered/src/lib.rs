@@ -7,6 +7,7 @@
 //! | `cache`, `reader` | Reads for consumers |
 //! | `archiver` | On a partition's leader: uploads, retention and deletion |
 //! | `controller` | On the controller: the probe, the metadata's backup, deleted topics |
+//! | `defaults` | The brokers' defaults for retention and backup, which are saved with the metadata |
 //! | `restore` | Chooses a backup, and writes each partition's first replica |
 //! | `losses` | Lost offsets, which the metadata keeps until they are acknowledged |
 //! | `supervisor`, `admin`, `service` | Runs these tasks, answers operators, starts it all |
@@ -17,6 +18,7 @@ pub mod bucket;
 mod cache;
 mod context;
 mod controller;
+mod defaults;
 mod error;
 mod format;
 mod losses;

@@ -1,9 +1,11 @@
 //! The state of uploads and restores, for operators and metrics. Sends no request to the bucket.
 
 use crate::context::{TaskId, TaskState, TieredContext, upload_mode};
+use crate::defaults::{BackupChoice, RecordDefaults};
+use crate::error::abridged;
 use crate::losses;
 use logd_base::metrics::{self, RemoteGauges};
-use logd_cluster::{Topic, TopicId, TopicRestore};
+use logd_cluster::{ClusterState, Topic, TopicId, TopicRestore};
 use logd_proto::Uuid;
 use logd_proto::rpc::backup_completeness::{ProblemKind, UNDER_REPLICATED};
 use logd_proto::rpc::internal::backup::{self as api, UploadMode};
@@ -181,6 +183,37 @@ fn partition_status(
     })
 }
 
+/// The unacknowledged losses, and the topics that a restore would leave empty although nobody has excluded them. Topics without
+/// records count too, or a check before the first record would pass.
+fn metadata_errors(
+    context: &TieredContext,
+    view: &ClusterState,
+    name: &str,
+) -> Vec<api::StatusError> {
+    let default = RecordDefaults::local(context, view).backup();
+    let mut undecided = Vec::new();
+    for topic in view.topics.values() {
+        let choice = BackupChoice::of(topic.config.remote(), &topic.overrides, default);
+        if choice == BackupChoice::Undecided && !topic.internal && selects(name, topic) {
+            undecided.push(topic.name.clone());
+        }
+    }
+    undecided.sort();
+    let mut errors = losses::status_errors(view, name);
+    if !undecided.is_empty() {
+        errors.push(api::StatusError {
+            kind: api::ErrorKind::NotBackedUp.into(),
+            topic: name.to_owned(),
+            message: format!(
+                "not backed up: {}; for each topic or the whole cluster, set logd.backup.enable=true (without \
+                 remote.log.copy.disable), or logd.backup.enable=false to exclude it",
+                abridged(&undecided)
+            ),
+        });
+    }
+    errors
+}
+
 pub async fn publish_gauges(context: &TieredContext) {
     let (mut status, view) = (
         local_status(context, "", false).await,
@@ -194,8 +227,8 @@ pub async fn publish_gauges(context: &TieredContext) {
         .replace(api::MetadataStatus::default())
         .is_some()
     {
-        for loss in losses::status_errors(&view, "") {
-            status.add_error(loss);
+        for error in metadata_errors(context, &view, "") {
+            status.add_error(error);
         }
         status
             .restores
@@ -228,7 +261,9 @@ pub fn cluster_status(
     name: &str,
     reports: Vec<api::StatusResponse>,
 ) -> api::StatusResponse {
-    let (view, settings) = (context.cluster.view(), context.settings.snapshot());
+    let (view, node) = (context.cluster.view(), context.cluster.node_id());
+    // A default that was set a moment ago must count.
+    let settings = context.settings.snapshot_for(node, &view.settings);
     let mut status = api::StatusResponse {
         url: context.cluster_url(),
         upload_interval_ms: settings.config.remote.upload_interval_ms,
@@ -258,8 +293,8 @@ pub fn cluster_status(
     {
         status.add_error(error.to_status_error());
     }
-    for loss in losses::status_errors(&view, name) {
-        status.add_error(loss);
+    for error in metadata_errors(context, &view, name) {
+        status.add_error(error);
     }
     let mut topics: Vec<_> = view
         .topics

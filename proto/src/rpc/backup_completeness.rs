@@ -1,6 +1,7 @@
 //! When a backup is complete. Pure, and shared by `logctl`, the console and the metrics.
 //!
-//! A backup is complete if a restore would bring every acknowledged record of the uploaded topics, and the current metadata.
+//! A backup is complete if a restore would bring the current metadata, and every acknowledged record of all topics that are not
+//! excluded with `logd.backup.enable=false`.
 //! What is unknown counts as missing. Records that wait for their regular upload make it incomplete, but are no [`Problem`].
 
 use super::backup as released;
@@ -62,6 +63,8 @@ pub enum ProblemKind {
     Overdue,
     /// Unused objects cannot be deleted.
     Deletion,
+    /// Topics are neither uploaded nor excluded from the backup.
+    NotBackedUp,
 }
 
 /// Something that an operator should look at.
@@ -92,6 +95,7 @@ impl ProblemKind {
         match kind {
             ErrorKind::Loss => Self::Loss,
             ErrorKind::Deletion => Self::Deletion,
+            ErrorKind::NotBackedUp => Self::NotBackedUp,
             ErrorKind::Failure | ErrorKind::Unspecified => Self::Failing,
         }
     }
@@ -358,6 +362,16 @@ mod tests {
             false,
         );
         check(|s| s.partitions[0].leader = None, &[Unknown], false);
+        check(
+            |s| {
+                s.add_error(StatusError {
+                    kind: ErrorKind::NotBackedUp.into(),
+                    ..Default::default()
+                })
+            },
+            &[NotBackedUp],
+            false,
+        );
         check(|s| s.metadata = None, &[Unknown], false);
         check(|s| s.bucket_error = "gone".into(), &[Failing], false);
         check(|s| s.restores.push(Default::default()), &[Restoring], false);

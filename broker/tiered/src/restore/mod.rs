@@ -1,10 +1,11 @@
 //! Restores topics and clusters. The source is only read.
 //!
-//! `plan` finds the backup (`source`), chooses a catalog for every partition (`points`), checks this cluster (`target`), and
-//! creates the topics by one metadata command. The broker of each partition's first replica then writes it (`replica`,
-//! `transfer`), and ordinary reassignment adds the others.
+//! `plan` finds the backup (`source`), chooses a catalog for every partition (`points`), checks this cluster (`target`,
+//! `security`, `hazards`), and creates the topics by one metadata command. The broker of each partition's first replica then
+//! writes it (`replica`, `transfer`), and ordinary reassignment adds the others.
 
 mod disk;
+mod hazards;
 mod import;
 mod markers;
 mod offsets;

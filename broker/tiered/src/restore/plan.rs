@@ -1,15 +1,18 @@
 //! Decides what a restore brings, says what it does not, and records it in the metadata.
 
+use super::hazards::{expiring_by, has_other_schemas};
 use super::points::{CONCURRENT_LOOKUPS, Shortfall, choose_catalog, too_early};
 use super::security::review_settings;
 use super::source::{ClusterSearch, SourceCluster, cluster_topics, find_cluster, find_topic};
 use super::target::check_new_cluster;
 use crate::context::TieredContext;
+use crate::defaults::{BackupChoice, RecordDefaults};
+use crate::error::abridged;
 use crate::losses;
 use crate::remote_partition::{RemotePartition, log_key};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use logd_base::config::start::Acls;
-use logd_base::config::topic::{Overlay, Source, TopicConfig, TopicDefaults};
+use logd_base::config::topic::TopicConfig;
 use logd_cluster::{
     ClusterBackup, ClusterState, Command, Coverage, CreateTopicError, FeatureLevel, LossCause,
     RemoteCommand, RemoteLoss, ReplacedResources, StoredKind, TopicDefinition, TopicId,
@@ -32,7 +35,11 @@ struct Planner<'a> {
     context: &'a TieredContext,
     request: &'a api::RestoreRequest,
     options: &'a api::RestoreWithOptionsRequest,
+    /// This cluster's, as they will be after the restore.
+    defaults: RecordDefaults,
     response: api::RestoreResponse,
+    /// The dangers that no option accepts. They are reported together.
+    objections: Vec<String>,
     topics: Vec<(TopicRecord, TopicRestore)>,
     losses: Vec<RemoteLoss>,
 }
@@ -77,7 +84,9 @@ pub async fn begin(
         context,
         request,
         options,
+        defaults: RecordDefaults::of_cluster(context, &context.cluster.view()).await,
         response: Default::default(),
+        objections: Vec::new(),
         topics: Vec::new(),
         losses: Vec::new(),
     };
@@ -141,8 +150,26 @@ impl Planner<'_> {
         self.response.warnings.push(warning);
     }
 
+    /// Only warns of a danger that the operator has accepted. `remedy` names the option.
+    fn object(&mut self, is_accepted: bool, danger: String, remedy: &str) {
+        match is_accepted {
+            true => self.warn(danger),
+            false => self.objections.push(format!("{danger}; {remedy}")),
+        }
+    }
+
+    fn refuse_objections(&self) -> Result<(), Status> {
+        match self.objections.is_empty() {
+            true => Ok(()),
+            false => Err(Status::failed_precondition(format!(
+                "nothing was restored: {}",
+                self.objections.join(". Also, ")
+            ))),
+        }
+    }
+
     async fn plan_topic(&mut self) -> Result<(), Status> {
-        let (source, mut topic) =
+        let (mut source, mut topic) =
             find_topic(self.context, &self.request.from, &self.request.topic).await?;
         if topic.name == topic.id.to_string() {
             self.warn(format!(
@@ -152,11 +179,12 @@ impl Planner<'_> {
         } else if let Some(at_ms) = self.options.at_ms {
             let earlier =
                 SourceCluster::read(source.url.clone(), source.directory.clone(), at_ms).await?;
-            match earlier
-                .as_ref()
-                .and_then(|earlier| earlier.state.topic_by_id(&topic.id.0))
-            {
-                Some(then) => topic.overrides.clone_from(&then.overrides),
+            let then = earlier.and_then(|earlier| {
+                let overrides = earlier.state.topic_by_id(&topic.id.0)?.overrides.clone();
+                Some((overrides, earlier.defaults))
+            });
+            match then {
+                Some(then) => (topic.overrides, source.defaults) = then,
                 None => self.warn(format!(
                     "the settings of {} at that time are unknown, so it gets its newest ones",
                     topic.name
@@ -165,6 +193,18 @@ impl Planner<'_> {
         }
         if source.state.topics.contains_key(&topic.id.0) {
             self.warn_of_source_losses(&source, &topic.name);
+        }
+        if source.url != self.context.cluster_url()
+            && has_other_schemas(&self.context.cluster.view(), &source.state, &topic)
+        {
+            self.object(
+                self.options.accept_other_schemas,
+                format!(
+                    "this cluster has schemas of its own, so consumers would read any schema ID in the records of {} as another schema",
+                    topic.name
+                ),
+                "restore it into a cluster without schemas, or pass --accept-other-schemas if its records have no IDs or both registries agree",
+            );
         }
         if !self.request.new_name.is_empty() {
             topic.name.clone_from(&self.request.new_name);
@@ -187,7 +227,8 @@ impl Planner<'_> {
         if all_are(Shortfall::NotYetUploaded) {
             return Err(too_early(&self.request.topic));
         }
-        self.add_topics(&source, chosen, &ReplacedResources::default())
+        self.add_topics(&source, chosen, &ReplacedResources::default())?;
+        self.refuse_objections()
     }
 
     async fn plan_cluster(&mut self) -> Result<ClusterBackup, Status> {
@@ -232,6 +273,13 @@ impl Planner<'_> {
                 chosen.iter().any(|(topic, _)| Some(&topic.name) == name)
             });
         }
+        let own = context.cluster.view();
+        // The source's dynamic defaults are restored, below this cluster's. The settings of single brokers would hide both.
+        if own.settings.each.is_empty() {
+            for state in [&source.state, &own] {
+                self.defaults.0.extend(RecordDefaults::dynamic(state).0);
+            }
+        }
         self.add_topics(&source, chosen, &replaces.clone().unwrap_or_default())?;
 
         let state = &source.state;
@@ -268,6 +316,7 @@ impl Planner<'_> {
             }
             self.warn("the backup replaces what resources.file has created, and any other ACLs and quotas; `logctl apply --diff` compares the file".into());
         }
+        self.refuse_objections()?;
         // Before the restore, so that no crash leaves the restored cluster open to the file.
         if !self.request.dry_run
             && (state.resources_applied || has_file)
@@ -399,12 +448,10 @@ impl Planner<'_> {
             ));
         }
         let with_cluster = self.request.topic.is_empty();
-        let defaults = match with_cluster {
-            true => topic_defaults(self.context, [&self.context.cluster.view(), &source.state]),
-            false => self.context.settings.snapshot().topics.clone(),
-        };
         let view = self.context.cluster.view();
-        let definitions: Vec<_> = chosen.iter().map(|(topic, _)| topic.clone()).collect();
+        let definitions = self.keep_retention(source, &chosen);
+        self.check_omissions(source, &chosen)?;
+        let mut expiring = Vec::new();
         for (topic, mut record) in chosen.iter().zip(self.place(&definitions, replaced)?) {
             let (definition, catalogs) = topic;
             if with_cluster {
@@ -416,9 +463,12 @@ impl Planner<'_> {
             self.response
                 .topics
                 .push(describe(definition, &record, &manifests));
-            self.response
-                .warnings
-                .extend(expiry_warning(&record, &manifests, &defaults));
+            if !definition.internal
+                && let Some(config) = self.defaults.config(&record.overrides)
+                && let Some(limit) = expiring_by(&config, &manifests, logd_service::now_ms())
+            {
+                expiring.push(format!("{} ({limit})", record.name));
+            }
             let restore = TopicRestore {
                 source_url: source.url.clone(),
                 source_topic: definition.id,
@@ -431,24 +481,109 @@ impl Planner<'_> {
             };
             self.topics.push((record, restore));
         }
+        if !expiring.is_empty() {
+            self.object(
+                self.options.accept_expired,
+                format!(
+                    "retention can delete restored records at once in {}",
+                    abridged(&expiring)
+                ),
+                "keep them with -c retention.ms=-1 -c retention.bytes=-1, or let them expire with --accept-expired",
+            );
+        }
         Ok(())
+    }
+
+    /// The topics, with overrides in place of the source's defaults that differ here.
+    fn keep_retention(
+        &mut self,
+        source: &SourceCluster,
+        chosen: &[ChosenTopic],
+    ) -> Vec<TopicDefinition> {
+        let mut topics: Vec<_> = chosen.iter().map(|(topic, _)| topic.clone()).collect();
+        let mut unknown = Vec::new();
+        for topic in topics.iter_mut().filter(|topic| !topic.internal) {
+            source
+                .defaults
+                .keep_retention(&mut topic.overrides, &self.defaults);
+            let layers = [&topic.overrides, &source.defaults.0];
+            if !layers
+                .iter()
+                .any(|layer| layer.contains_key("retention.ms"))
+                && !self.request.topic_settings.contains_key("retention.ms")
+            {
+                unknown.push(topic.name.clone());
+            }
+        }
+        if !unknown.is_empty() {
+            self.warn(format!(
+                "the backup lacks the defaults from the source's configuration files, so this cluster's retention applies to {}",
+                abridged(&unknown)
+            ));
+        }
+        topics
+    }
+
+    fn backup_choice(&self, source: &SourceCluster, topic: &TopicDefinition) -> BackupChoice {
+        // The manual asks for brokers that are configured like the source's.
+        let assumed = self
+            .defaults
+            .backup()
+            .filter(|_| !source.defaults.are_known());
+        let default = source.defaults.backup().or(assumed);
+        match TopicConfig::parse(&topic.overrides) {
+            _ if topic.internal => BackupChoice::Uploaded,
+            Ok(config) => BackupChoice::of(config.remote(), &topic.overrides, default),
+            Err(_) => BackupChoice::Undecided,
+        }
+    }
+
+    /// Whether the backup lacks a topic's records, or its newer ones, although nobody had excluded it.
+    fn is_omitted(&self, source: &SourceCluster, (topic, catalogs): &ChosenTopic) -> bool {
+        let snapshot = (source.state.generation, source.state.applied);
+        // A setting that the snapshot lacks may have enabled these uploads.
+        let may_be_current = |manifest: &Manifest| {
+            manifest.catalog.is_some()
+                && (!source.defaults.are_known()
+                    || (manifest.metadata_generation, manifest.metadata_index) > snapshot)
+        };
+        self.backup_choice(source, topic) == BackupChoice::Undecided
+            && !catalogs
+                .iter()
+                .any(|(manifest, _)| may_be_current(manifest))
+    }
+
+    fn check_omissions(
+        &self,
+        source: &SourceCluster,
+        chosen: &[ChosenTopic],
+    ) -> Result<(), Status> {
+        let omitted = chosen.iter().filter(|topic| self.is_omitted(source, topic));
+        let names: Vec<_> = omitted.map(|(topic, _)| topic.name.clone()).collect();
+        match names.is_empty() || self.options.accept_data_loss {
+            true => Ok(()),
+            false => Err(Status::data_loss(format!(
+                "these topics would lack records, because the source neither uploaded them nor excluded them with \
+                 logd.backup.enable=false: {}",
+                abridged(&names)
+            ))),
+        }
     }
 
     /// Refuses a loss that the operator has not accepted, and warns of what may be none.
     fn report_shortfalls(
         &mut self,
         source: &SourceCluster,
-        (topic, catalogs): &ChosenTopic,
+        chosen: &ChosenTopic,
         record: &TopicRecord,
     ) -> Result<(), Status> {
-        let is_uploaded = is_uploaded(
-            topic,
-            &topic_defaults(self.context, [&ClusterState::default(), &source.state]),
-        );
+        let (topic, catalogs) = chosen;
+        let is_uploaded = self.backup_choice(source, topic) == BackupChoice::Uploaded;
+        let is_omitted = self.is_omitted(source, chosen);
         let has_catalogs = catalogs
             .iter()
             .any(|(manifest, _)| manifest.catalog.is_some());
-        if has_catalogs && !is_uploaded {
+        if has_catalogs && !is_uploaded && !is_omitted {
             self.warn(format!(
                 "the source's settings do not enable uploads of {}, so its copy may be outdated",
                 record.name
@@ -464,6 +599,7 @@ impl Planner<'_> {
         let mut warnings = BTreeMap::<&str, Vec<String>>::new();
         for (index, (manifest, shortfall)) in (0..).zip(catalogs) {
             let (is_loss, why) = match shortfall {
+                _ if is_omitted => (true, "the source did not back it up"),
                 None => continue,
                 Some(Shortfall::Absent) if !is_uploaded && !has_catalogs => continue,
                 Some(Shortfall::Absent) if has_all_catalogs => (
@@ -526,51 +662,4 @@ fn describe(
             .max()
             .unwrap_or(0),
     }
-}
-
-/// This broker's static defaults, below the dynamic ones of these clusters. The first takes precedence.
-fn topic_defaults(context: &TieredContext, clusters: [&ClusterState; 2]) -> TopicDefaults {
-    let layers = clusters.map(|state| (Source::AllBrokersNow, &state.settings.all));
-    TopicDefaults {
-        overlay: Overlay::new(layers),
-        ..context.settings.snapshot().topics.clone()
-    }
-}
-
-fn is_uploaded(topic: &TopicDefinition, defaults: &TopicDefaults) -> bool {
-    let policy = TopicConfig::parse(&topic.overrides).map(|config| *config.over(defaults).remote());
-    topic.internal
-        || policy.is_ok_and(|policy| match policy.is_tiered {
-            true => !policy.is_copy_disabled,
-            false => policy.is_backed_up,
-        })
-}
-
-fn expiry_warning(
-    topic: &TopicRecord,
-    manifests: &[Manifest],
-    defaults: &TopicDefaults,
-) -> Option<String> {
-    let policy = TopicConfig::parse(&topic.overrides)
-        .ok()?
-        .over(defaults)
-        .retention_policy()?;
-    let excess = |manifest: &Manifest| Some(manifest.remote.bytes) > policy.max_bytes;
-    if let Some(bytes) = policy.max_bytes.filter(|_| manifests.iter().any(excess)) {
-        return Some(format!(
-            "retention.bytes={bytes} can delete restored records of {} at once; to keep them, restore with retention.bytes=-1 and retention.ms=-1",
-            topic.name
-        ));
-    }
-    let oldest = manifests
-        .iter()
-        .filter_map(|manifest| Some(manifest.oldest?.max_timestamp))
-        .min()?;
-    let retention_ms = policy
-        .max_age_ms
-        .filter(|ms| logd_service::now_ms().saturating_sub(oldest) > *ms)?;
-    Some(format!(
-        "retention.ms={retention_ms} will delete restored records of {} at once; to keep them, restore with retention.ms=-1",
-        topic.name
-    ))
 }

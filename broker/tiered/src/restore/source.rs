@@ -2,8 +2,9 @@
 
 use crate::bucket::{BucketUrl, DELETION_MARKERS, Directory};
 use crate::context::{BACKED_UP_INTERNAL_TOPICS, TieredContext};
+use crate::defaults::RecordDefaults;
 use crate::error::{RemoteError, Result};
-use crate::metadata_backup;
+use crate::metadata_backup::{self, Snapshot};
 use crate::remote_partition::DATA;
 use logd_cluster::{BUILD, ClusterState, TopicDefinition, TopicId};
 use logd_proto::Uuid;
@@ -20,6 +21,7 @@ pub struct SourceCluster {
     pub url: String,
     pub directory: Directory,
     pub state: Arc<ClusterState>,
+    pub defaults: RecordDefaults,
     pub uploaded_ms: i64,
     /// Why a newer snapshot of the metadata cannot be read.
     pub damage: Option<RemoteError>,
@@ -56,11 +58,13 @@ impl SourceCluster {
         while let Some((id, object)) = listed.pop() {
             match metadata_backup::read(&directory, id, &object).await {
                 Err(error) if error.is_data_loss() => damage = damage.or(Some(error)),
-                state => {
+                snapshot => {
+                    let Snapshot { state, defaults } = snapshot?;
                     return Ok(Some(Self {
                         url,
                         directory,
-                        state: Arc::new(state?),
+                        state: Arc::new(state),
+                        defaults,
                         uploaded_ms: object.modified_ms,
                         damage,
                     }));
@@ -128,7 +132,7 @@ impl SourceCluster {
                 .await
                 .map_err(with_remedy)?;
             for topic in &mut topics {
-                if let Some(known) = earlier.topic_by_id(&topic.id.0) {
+                if let Some(known) = earlier.state.topic_by_id(&topic.id.0) {
                     *topic = known.definition();
                 }
             }
@@ -179,10 +183,12 @@ async fn clusters_at(
     context: &TieredContext,
     url: &BucketUrl,
 ) -> Result<Vec<SourceCluster>, Status> {
+    let state = context.cluster.view();
     let own = SourceCluster {
         url: context.cluster_url(),
         directory: context.directory.clone(),
-        state: context.cluster.view(),
+        defaults: RecordDefaults::of_cluster(context, &state).await,
+        state,
         uploaded_ms: logd_service::now_ms(),
         damage: None,
     };
@@ -331,7 +337,9 @@ mod tests {
         )));
         after.generation = 1;
         for (state, id) in [(before, described), (after, newer)] {
-            metadata_backup::write(&cluster, &state).await.unwrap();
+            metadata_backup::write(&cluster, &state, RecordDefaults::default())
+                .await
+                .unwrap();
             cluster.join(id).join(2).write_probe(0).await.unwrap();
         }
         metadata_backup::prune(&cluster, i64::MAX, true)

@@ -158,8 +158,15 @@ pub(super) async fn run(
     operator: &mut Operator,
     topic: Option<&str>,
 ) -> Result<Exit, Failure> {
-    context.out.show(&upload(context, operator, topic).await?)?;
-    Ok(Exit::Done)
+    let status = upload(context, operator, topic).await?;
+    let shown = context.out.show(&status);
+    // Before a closed pipe, which would count as success.
+    let mut errors = status.response.classified_errors().into_iter();
+    if let Some(omission) = errors.find(|e| e.problem_kind() == ProblemKind::NotBackedUp) {
+        let message = format!("the backup is incomplete: {}", escaped(&omission.message));
+        return Err(Failure::new(Exit::Failed, message).hint("all other topics were uploaded"));
+    }
+    shown.map(|()| Exit::Done)
 }
 
 pub(super) async fn upload(

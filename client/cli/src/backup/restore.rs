@@ -33,6 +33,9 @@ pub struct Options {
     /// Omit missing and damaged records, and name their offsets
     #[arg(long)]
     accept_data_loss: bool,
+    /// Restore even records that retention deletes at once
+    #[arg(long)]
+    accept_expired: bool,
     /// Show what would be restored, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -50,6 +53,9 @@ pub struct TopicOptions {
     /// Restore it under this name
     #[arg(long = "as", value_name = "NEW", value_parser = NonEmptyStringValueParser::new())]
     new_name: Option<String>,
+    /// Restore it even if the schema IDs in its records may mean other schemas in this cluster
+    #[arg(long)]
+    accept_other_schemas: bool,
     #[command(flatten)]
     options: Options,
     #[command(flatten)]
@@ -115,14 +121,11 @@ impl Shown for RestorePlan {
 
 pub async fn topic(context: &Context, topic: TopicOptions) -> Result<Exit, Failure> {
     let operator = &mut Operator::new(context, topic.rpc);
-    run(
-        context,
-        operator,
-        Some(topic.name),
-        topic.new_name,
-        topic.options,
-    )
-    .await
+    let request = api::RestoreWithOptionsRequest {
+        accept_other_schemas: topic.accept_other_schemas,
+        ..topic.options.request(topic.name, topic.new_name)
+    };
+    run(context, operator, request, topic.options.no_wait).await
 }
 
 pub async fn cluster(
@@ -130,47 +133,56 @@ pub async fn cluster(
     operator: &mut Operator,
     options: Options,
 ) -> Result<Exit, Failure> {
-    run(context, operator, None, None, options).await
+    let request = options.request(String::new(), None);
+    run(context, operator, request, options.no_wait).await
+}
+
+impl Options {
+    /// An empty `topic` stands for the whole cluster.
+    fn request(&self, topic: String, new_name: Option<String>) -> api::RestoreWithOptionsRequest {
+        api::RestoreWithOptionsRequest {
+            restore: Some(api::RestoreRequest {
+                from: self.from.clone().unwrap_or_default(),
+                topic,
+                new_name: new_name.unwrap_or_default(),
+                topic_settings: self.config.iter().cloned().collect(),
+                dry_run: self.dry_run,
+            }),
+            at_ms: self.at,
+            accept_data_loss: self.accept_data_loss,
+            accept_expired: self.accept_expired,
+            ..Default::default()
+        }
+    }
 }
 
 async fn run(
     context: &Context,
     operator: &mut Operator,
-    topic: Option<String>,
-    new_name: Option<String>,
-    options: Options,
+    request: api::RestoreWithOptionsRequest,
+    no_wait: bool,
 ) -> Result<Exit, Failure> {
-    let (is_cluster, dry_run) = (topic.is_none(), options.dry_run);
-    let request = api::RestoreRequest {
-        from: options.from.unwrap_or_default(),
-        topic: topic.unwrap_or_default(),
-        new_name: new_name.unwrap_or_default(),
-        topic_settings: options.config.into_iter().collect(),
-        dry_run,
+    let basic = request.restore.clone().unwrap_or_default();
+    let (is_cluster, dry_run) = (basic.topic.is_empty(), basic.dry_run);
+    let without_options = api::RestoreWithOptionsRequest {
+        restore: Some(basic.clone()),
+        ..Default::default()
     };
+    let has_options = request != without_options;
     let timeout = Some(context.timeout_or(BUCKET_TIMEOUT));
-    let (at_ms, accept_data_loss) = (options.at, options.accept_data_loss);
     // The broker only reads the bucket until its one metadata command, which it refuses if the topics exist.
     let retry = StepRetry::new(context, &[Code::Unavailable], true).only_after_response();
     let start = async {
         let mut attempts = 0;
         let response = retry.run(async || {
             attempts += 1;
-            let request = request.clone();
+            let (basic, request) = (basic.clone(), request.clone());
             operator
                 .ask_backup("restore", timeout, |mut client| async move {
-                    match (at_ms, accept_data_loss) {
+                    match has_options {
                         // Older brokers have only this call.
-                        (None, false) => client.restore(request).await,
-                        _ => {
-                            client
-                                .restore_with_options(api::RestoreWithOptionsRequest {
-                                    restore: Some(request),
-                                    at_ms,
-                                    accept_data_loss,
-                                })
-                                .await
-                        }
+                        false => client.restore(basic).await,
+                        true => client.restore_with_options(request).await,
                     }
                 })
                 .await
@@ -192,7 +204,7 @@ async fn run(
     }
     if dry_run {
         context.out.note("dry run: nothing was changed");
-    } else if options.no_wait {
+    } else if no_wait {
         context
             .out
             .note("the restore has started; follow it with `logctl backup status`");

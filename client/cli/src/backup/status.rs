@@ -100,6 +100,8 @@ impl Shown for BackupStatus {
                     "data loss",
                     error.message.trim_start_matches(DATA_LOSS).to_owned(),
                 ),
+                // The row `complete` has it.
+                ProblemKind::NotBackedUp => {}
                 _ => row("error", error.message),
             }
         }

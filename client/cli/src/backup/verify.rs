@@ -153,7 +153,9 @@ async fn verify_schemas(
         .all(|p| p.mode() == api::UploadMode::Stopped)
     {
         warn_of_omissions(context, &status);
-        return Ok(Vec::new());
+        let mut found = status.problems();
+        found.retain(|problem| problem.kind == ProblemKind::NotBackedUp);
+        return Ok(found.into_iter().map(|problem| problem.message).collect());
     }
     let mut found = bring_up_to_date(context, operator, topic, &status).await?;
     let mut result = VerifiedTopic::default();
@@ -233,7 +235,7 @@ fn stopped_and_behind(status: &api::StatusResponse) -> impl Iterator<Item = &api
         .filter(|p| p.state() == UploadState::Stopped && p.remote_end < p.high_watermark)
 }
 
-/// Names what the backup omits by design.
+/// Names what the operator has excluded from the backup.
 fn warn_of_omissions(context: &Context, status: &api::StatusResponse) {
     let stopped = stopped_and_behind(status).map(|p| format!("{}/{}", p.topic, p.partition));
     let excluded = status
@@ -256,7 +258,7 @@ fn warn_of_omissions(context: &Context, status: &api::StatusResponse) {
 }
 
 /// The problems of the `verified` partitions now. The verification has cleared the losses of objects that were put back.
-/// Uploads of later records may fail for a moment, so all problems but losses and restores get `wait` to end.
+/// Uploads of later records may fail for a moment, so all problems but losses, restores and omitted topics get `wait` to end.
 async fn remaining_problems(
     operator: &mut Operator,
     retry: StepRetry,
@@ -273,8 +275,12 @@ async fn remaining_problems(
             .await?;
         // A partition that was created meanwhile may have no leader yet.
         now.partitions.retain(|p| verified.contains(&name(p)));
-        let is_lasting =
-            |problem: &Problem| matches!(problem.kind, ProblemKind::Loss | ProblemKind::Restoring);
+        let is_lasting = |problem: &Problem| {
+            matches!(
+                problem.kind,
+                ProblemKind::Loss | ProblemKind::Restoring | ProblemKind::NotBackedUp
+            )
+        };
         let found = problems(&now);
         if found.is_empty() || now.problems().iter().any(is_lasting) || begun.elapsed() >= wait {
             return Ok(found);
@@ -354,12 +360,12 @@ async fn verify(
     }
     context.out.show(&verification)?;
     outcome?;
-    warn_of_omissions(context, &status);
     if let Some(problem) = verification.problems.first() {
         let message = format!("the backup is incomplete: {}", escaped(problem));
         return Err(Failure::new(Exit::CheckFailed, message)
             .hint("`logctl backup status` shows all problems"));
     }
+    warn_of_omissions(context, &status);
     match is_intact {
         true => Ok(Exit::Done),
         false => Ok(Exit::CheckFailed),

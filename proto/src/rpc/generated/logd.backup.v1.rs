@@ -302,6 +302,17 @@ pub struct LedPartition {
     #[prost(int64, tag = "3")]
     pub high_watermark: i64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeTopicDefaultsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeTopicDefaultsResponse {
+    /// By the names of the topic settings.
+    #[prost(map = "string, string", tag = "1")]
+    pub defaults: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum UploadMode {
@@ -496,7 +507,8 @@ pub mod backup_client {
         }
         /// Creates the topics; Status shows their progress. Needs a super user, and may take minutes for many partitions.
         /// NOT_FOUND without such a backup, ALREADY_EXISTS if the name is taken or the cluster is not empty, INVALID_ARGUMENT for a
-        /// bad name or URL, or one with several clusters' backups, DATA_LOSS for a damaged catalog, UNAVAILABLE if the bucket fails.
+        /// bad name or URL, or one with several clusters' backups, DATA_LOSS for a damaged catalog or a topic that was not backed up,
+        /// FAILED_PRECONDITION if it needs an option of RestoreWithOptions, UNAVAILABLE if the bucket fails.
         pub async fn restore(
             &mut self,
             request: impl tonic::IntoRequest<super::RestoreRequest>,
@@ -696,6 +708,33 @@ pub mod backup_client {
                 .insert(GrpcMethod::new("logd.backup.v1.Backup", "ReportDamage"));
             self.inner.unary(req, path, codec).await
         }
+        /// Between brokers: a witness asks for the defaults that apply to the records, because it holds none itself.
+        pub async fn describe_topic_defaults(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeTopicDefaultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeTopicDefaultsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/logd.backup.v1.Backup/DescribeTopicDefaults",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("logd.backup.v1.Backup", "DescribeTopicDefaults"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -738,7 +777,8 @@ pub mod backup_server {
         }
         /// Creates the topics; Status shows their progress. Needs a super user, and may take minutes for many partitions.
         /// NOT_FOUND without such a backup, ALREADY_EXISTS if the name is taken or the cluster is not empty, INVALID_ARGUMENT for a
-        /// bad name or URL, or one with several clusters' backups, DATA_LOSS for a damaged catalog, UNAVAILABLE if the bucket fails.
+        /// bad name or URL, or one with several clusters' backups, DATA_LOSS for a damaged catalog or a topic that was not backed up,
+        /// FAILED_PRECONDITION if it needs an option of RestoreWithOptions, UNAVAILABLE if the bucket fails.
         async fn restore(
             &self,
             request: tonic::Request<super::RestoreRequest>,
@@ -814,6 +854,16 @@ pub mod backup_server {
             request: tonic::Request<super::ReportDamageRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReportDamageResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Between brokers: a witness asks for the defaults that apply to the records, because it holds none itself.
+        async fn describe_topic_defaults(
+            &self,
+            request: tonic::Request<super::DescribeTopicDefaultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeTopicDefaultsResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -1367,6 +1417,52 @@ pub mod backup_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportDamageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/logd.backup.v1.Backup/DescribeTopicDefaults" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeTopicDefaultsSvc<T: Backup>(pub Arc<T>);
+                    impl<
+                        T: Backup,
+                    > tonic::server::UnaryService<super::DescribeTopicDefaultsRequest>
+                    for DescribeTopicDefaultsSvc<T> {
+                        type Response = super::DescribeTopicDefaultsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeTopicDefaultsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backup>::describe_topic_defaults(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeTopicDefaultsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

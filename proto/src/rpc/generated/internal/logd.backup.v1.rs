@@ -98,6 +98,29 @@ pub struct TopicRestore {
     #[prost(bool, optional, tag = "100")]
     pub under_replicated: ::core::option::Option<bool>,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoreWithOptionsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub restore: ::core::option::Option<crate::rpc::backup::RestoreRequest>,
+    /// Restores the backup as it was at this time, by the bucket's clock. Absent for the newest version.
+    #[prost(int64, optional, tag = "2")]
+    pub at_ms: ::core::option::Option<i64>,
+    /// Omits what is missing or damaged. Status reports those offsets until they are acknowledged. Needs feature level 15.
+    #[prost(bool, tag = "3")]
+    pub accept_data_loss: bool,
+    /// Restores records that their topic's retention deletes at once.
+    #[prost(bool, tag = "100")]
+    pub accept_expired: bool,
+    /// Restores a topic although this cluster's registry is not the one that issued the schema IDs of its source.
+    #[prost(bool, tag = "101")]
+    pub accept_other_schemas: bool,
+    /// Restores from a backup with ACLs although a broker of this cluster enforces none.
+    #[prost(bool, tag = "102")]
+    pub accept_unenforced_acls: bool,
+    /// A cluster restore takes users, ACLs and security settings from `at_ms` too, and not from the newest metadata.
+    #[prost(bool, tag = "103")]
+    pub revert_access: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusError {
     #[prost(enumeration = "ErrorKind", tag = "1")]
@@ -117,6 +140,8 @@ pub enum ErrorKind {
     Loss = 2,
     /// Leaves garbage in the bucket, and does not affect the backup.
     Deletion = 3,
+    /// Topics are neither uploaded nor excluded with `logd.backup.enable=false`.
+    NotBackedUp = 4,
 }
 impl ErrorKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -129,6 +154,7 @@ impl ErrorKind {
             Self::Failure => "ERROR_KIND_FAILURE",
             Self::Loss => "ERROR_KIND_LOSS",
             Self::Deletion => "ERROR_KIND_DELETION",
+            Self::NotBackedUp => "ERROR_KIND_NOT_BACKED_UP",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -138,6 +164,7 @@ impl ErrorKind {
             "ERROR_KIND_FAILURE" => Some(Self::Failure),
             "ERROR_KIND_LOSS" => Some(Self::Loss),
             "ERROR_KIND_DELETION" => Some(Self::Deletion),
+            "ERROR_KIND_NOT_BACKED_UP" => Some(Self::NotBackedUp),
             _ => None,
         }
     }
@@ -308,7 +335,8 @@ pub mod backup_client {
         }
         /// Creates the topics; Status shows their progress. Needs a super user, and may take minutes for many partitions.
         /// NOT_FOUND without such a backup, ALREADY_EXISTS if the name is taken or the cluster is not empty, INVALID_ARGUMENT for a
-        /// bad name or URL, or one with several clusters' backups, DATA_LOSS for a damaged catalog, UNAVAILABLE if the bucket fails.
+        /// bad name or URL, or one with several clusters' backups, DATA_LOSS for a damaged catalog or a topic that was not backed up,
+        /// FAILED_PRECONDITION if it needs an option of RestoreWithOptions, UNAVAILABLE if the bucket fails.
         pub async fn restore(
             &mut self,
             request: impl tonic::IntoRequest<crate::rpc::backup::RestoreRequest>,
@@ -336,9 +364,7 @@ pub mod backup_client {
         /// As Restore, with more options. FAILED_PRECONDITION if one needs a higher feature level.
         pub async fn restore_with_options(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::rpc::backup::RestoreWithOptionsRequest,
-            >,
+            request: impl tonic::IntoRequest<super::RestoreWithOptionsRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::rpc::backup::RestoreResponse>,
             tonic::Status,
@@ -516,6 +542,35 @@ pub mod backup_client {
                 .insert(GrpcMethod::new("logd.backup.v1.Backup", "ReportDamage"));
             self.inner.unary(req, path, codec).await
         }
+        /// Between brokers: a witness asks for the defaults that apply to the records, because it holds none itself.
+        pub async fn describe_topic_defaults(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                crate::rpc::backup::DescribeTopicDefaultsRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<crate::rpc::backup::DescribeTopicDefaultsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/logd.backup.v1.Backup/DescribeTopicDefaults",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("logd.backup.v1.Backup", "DescribeTopicDefaults"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -555,7 +610,8 @@ pub mod backup_server {
         >;
         /// Creates the topics; Status shows their progress. Needs a super user, and may take minutes for many partitions.
         /// NOT_FOUND without such a backup, ALREADY_EXISTS if the name is taken or the cluster is not empty, INVALID_ARGUMENT for a
-        /// bad name or URL, or one with several clusters' backups, DATA_LOSS for a damaged catalog, UNAVAILABLE if the bucket fails.
+        /// bad name or URL, or one with several clusters' backups, DATA_LOSS for a damaged catalog or a topic that was not backed up,
+        /// FAILED_PRECONDITION if it needs an option of RestoreWithOptions, UNAVAILABLE if the bucket fails.
         async fn restore(
             &self,
             request: tonic::Request<crate::rpc::backup::RestoreRequest>,
@@ -566,7 +622,7 @@ pub mod backup_server {
         /// As Restore, with more options. FAILED_PRECONDITION if one needs a higher feature level.
         async fn restore_with_options(
             &self,
-            request: tonic::Request<crate::rpc::backup::RestoreWithOptionsRequest>,
+            request: tonic::Request<super::RestoreWithOptionsRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::rpc::backup::RestoreResponse>,
             tonic::Status,
@@ -617,6 +673,14 @@ pub mod backup_server {
             request: tonic::Request<crate::rpc::backup::ReportDamageRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::rpc::backup::ReportDamageResponse>,
+            tonic::Status,
+        >;
+        /// Between brokers: a witness asks for the defaults that apply to the records, because it holds none itself.
+        async fn describe_topic_defaults(
+            &self,
+            request: tonic::Request<crate::rpc::backup::DescribeTopicDefaultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<crate::rpc::backup::DescribeTopicDefaultsResponse>,
             tonic::Status,
         >;
     }
@@ -881,9 +945,8 @@ pub mod backup_server {
                     struct RestoreWithOptionsSvc<T: Backup>(pub Arc<T>);
                     impl<
                         T: Backup,
-                    > tonic::server::UnaryService<
-                        crate::rpc::backup::RestoreWithOptionsRequest,
-                    > for RestoreWithOptionsSvc<T> {
+                    > tonic::server::UnaryService<super::RestoreWithOptionsRequest>
+                    for RestoreWithOptionsSvc<T> {
                         type Response = crate::rpc::backup::RestoreResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -891,9 +954,7 @@ pub mod backup_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                crate::rpc::backup::RestoreWithOptionsRequest,
-                            >,
+                            request: tonic::Request<super::RestoreWithOptionsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -1195,6 +1256,55 @@ pub mod backup_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportDamageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/logd.backup.v1.Backup/DescribeTopicDefaults" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeTopicDefaultsSvc<T: Backup>(pub Arc<T>);
+                    impl<
+                        T: Backup,
+                    > tonic::server::UnaryService<
+                        crate::rpc::backup::DescribeTopicDefaultsRequest,
+                    > for DescribeTopicDefaultsSvc<T> {
+                        type Response = crate::rpc::backup::DescribeTopicDefaultsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                crate::rpc::backup::DescribeTopicDefaultsRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backup>::describe_topic_defaults(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeTopicDefaultsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
