@@ -72,7 +72,7 @@ fn a_file_is_applied_once_and_then_only_its_differences() {
     let unchanged = json!({"applied": true, "changes": []});
     assert_eq!(broker.admin("apply r.toml --prune --yes"), unchanged);
 
-    let exported = broker.admin("export");
+    let exported = broker.admin("export --overrides-only");
     let exported = exported["toml"].as_str().expect("a file");
     assert!(exported.contains("86400000") && !exported.contains("secret"));
     write(&broker, "exported.toml", exported);

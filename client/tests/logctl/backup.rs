@@ -86,6 +86,7 @@ fn a_topic_is_backed_up_restored_and_verified() {
         .code(1)
         .says("logd.backup.enable");
     run(&broker, "backup status absent").code(3);
+    run(&broker, "topic alter scratch -c logd.backup.enable=false").code(0);
 
     run(&broker, "topic restore orders").code(1).says("--as");
     run(&broker, "topic restore absent").code(3);
@@ -132,7 +133,7 @@ fn the_verification_of_a_topic_covers_the_schemas() {
 #[test]
 fn two_leading_underscores_do_not_make_a_topic_internal() {
     let (_folder, broker) = backed_up_broker();
-    run(&broker, "topic create __connect-offsets").code(0);
+    run(&broker, "topic create __connect-offsets -c logd.backup.enable=false").code(0);
     run(&broker, "backup verify")
         .code(0)
         .says("not backed up: __connect-offsets");
@@ -340,7 +341,7 @@ fn a_cluster_restore_replaces_declared_resources_but_no_records() {
     drop(lost);
 
     run(&broker_at(&folder, &[]), "cluster restore --dry-run")
-        .code(0)
+        .code(1)
         .says("does not enforce them");
     let broker = broker_at(&folder, &settings);
     run(&broker, "cluster restore --timeout 3m").code(0);
@@ -416,7 +417,7 @@ fn a_missing_snapshot_of_the_metadata_is_noticed_and_uploaded_again() {
     let broker = broker_at(&folder, &[]);
     run(&broker, "backup now --timeout 3m").code(0);
     for change in [
-        "topic create scratch",
+        "topic create scratch -c logd.backup.enable=false",
         "topic create orders -c logd.backup.enable=true",
     ] {
         let earlier = objects(folder.path(), "metadata");
@@ -581,4 +582,144 @@ fn a_restore_is_planned_again_after_a_bucket_error() {
     let notes: String = notes.collect();
     assert!(restore.wait().expect("it ends").success(), "{notes}");
     run(&broker, "consume copy -e").out("a\nb\nc\n");
+}
+
+#[test]
+fn a_topic_that_is_neither_uploaded_nor_excluded_fails_the_backup_and_the_restore() {
+    let (folder, lost) = backed_up_broker();
+    run(&lost, "topic create forgotten -p 1").code(0);
+    lost.run_with(&["produce", "forgotten"], "x\n").code(0);
+    for (line, code) in [("backup now", 1), ("backup verify", 6)] {
+        run(&lost, &format!("{line} --timeout 3m"))
+            .code(code)
+            .says("not backed up: forgotten")
+            .says("logd.backup.enable");
+        run(&lost, &format!("{line} orders --timeout 3m")).code(0);
+    }
+    let status = run(&lost, "backup status -o json").code(0).json();
+    assert_eq!(status["complete"], false, "{status}");
+    Ended::showing("remote    warn", || run(&lost, "cluster health"));
+
+    let url = status["url"].as_str().expect("a URL");
+    let restore = format!("cluster restore --from {url} --timeout 3m");
+    let broker = broker_at(&folder, &[]);
+    run(&broker, &restore)
+        .code(1)
+        .says("forgotten")
+        .says("--accept-data-loss");
+    run(&broker, &format!("{restore} --accept-data-loss"))
+        .code(0)
+        .says("forgotten/0: offsets from 0 on were not restored");
+
+    run(&lost, "cluster config set logd.backup.enable=false").code(0);
+    run(&lost, "backup now --timeout 3m").code(0);
+    run(&lost, "backup verify --timeout 3m").code(0);
+    run(&broker_at(&folder, &[]), &restore).code(0);
+}
+
+fn own_settings(broker: &Broker) -> String {
+    run(broker, "export --overrides-only").code(0).out.clone()
+}
+
+#[test]
+fn a_restored_or_exported_topic_keeps_the_retention_that_it_inherited() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let lost = broker_at(&folder, &[("topics.retention_ms", "-1")]);
+    run(&lost, "topic create ledger -p 1 -c logd.backup.enable=true").code(0);
+    let record = r#"{"value": "old", "timestamp_ms": 1000000000000}"#;
+    lost.run_with(&["produce", "ledger", "--input-format", "json"], record)
+        .code(0);
+    let status = run(&lost, "backup now --timeout 3m -o json").code(0).json();
+    let url = status["url"].as_str().expect("a URL");
+    let exported = run(&lost, "export");
+    let unlimited = r#""retention.ms" = "-1""#;
+    assert!(!own_settings(&lost).contains(unlimited));
+    drop(lost);
+
+    for restore in ["cluster restore", "topic restore ledger"] {
+        let broker = broker_at(&folder, &[]);
+        let restore = format!("{restore} --from {url} --timeout 3m");
+        let shortened = format!("{restore} -c retention.ms=1000");
+        run(&broker, &shortened)
+            .code(1)
+            .says("ledger (retention.ms=1000)")
+            .says("--accept-expired");
+        run(&broker, &format!("{shortened} --accept-expired --dry-run")).code(0);
+        run(&broker, &restore).code(0);
+        let settings = own_settings(&broker);
+        assert!(settings.contains(unlimited) && !settings.contains("cleanup.policy"), "{settings}");
+        run(&broker, "consume ledger -e").code(0).out("old\n");
+    }
+    let broker = Broker::start();
+    broker.run_with(&["apply", "-"], &exported.code(0).out).code(0);
+    assert!(own_settings(&broker).contains(unlimited));
+}
+
+#[test]
+fn a_topic_is_restored_only_beside_the_schemas_of_its_own_registry() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let start = || broker_at(&folder, &[("schema_registry.listen", "127.0.0.1:0")]);
+    let register = |broker: &Broker, schema: &str| {
+        let file = folder.path().join("value.avsc");
+        fs::write(&file, schema).expect("a file");
+        run(broker, &format!("schema register a-value {}", file.display())).code(0);
+    };
+    let shop = start();
+    register(&shop, r#""string""#);
+    run(&shop, "topic create refunds -p 1 -c logd.backup.enable=true").code(0);
+    let status = run(&shop, "backup now --timeout 3m -o json").code(0).json();
+    let from = format!("--from {} --timeout 3m", status["url"].as_str().expect("a URL"));
+    let restore = format!("topic restore refunds --as copy {from}");
+    run(&shop, &format!("{restore} --dry-run")).code(0);
+
+    let other = start();
+    run(&other, &format!("{restore} --dry-run")).code(0);
+    register(&other, r#""long""#);
+    run(&other, &restore).code(1).says("--accept-other-schemas");
+    run(&other, &format!("{restore} --accept-other-schemas")).code(0);
+
+    let successor = start();
+    run(&successor, &format!("cluster restore {from}")).code(0);
+    run(&successor, &restore).code(0);
+}
+
+#[test]
+fn a_restore_grants_no_access_that_its_source_refused() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let secured = [("auth.acls", "on"), ("auth.super_users", "User:ANONYMOUS")];
+    let password = folder.path().join("password");
+    fs::write(&password, "a long password").expect("a file");
+    let lost = broker_at(&folder, &secured);
+    for line in [
+        "topic create orders -p 1 -c logd.backup.enable=true",
+        &format!("user set leaver --new-password-file {}", password.display()),
+        "acl allow User:leaver --consume orders",
+        "acl allow User:ann --consume orders",
+        "backup now --timeout 3m",
+    ] {
+        run(&lost, line).code(0);
+    }
+    let point = run(&lost, "backup points --limit 1 -o json").code(0).json()["points"][0].take();
+    run(&lost, "user delete leaver").code(0);
+    run(&lost, "acl delete --principal User:leaver --yes").code(0);
+    let status = run(&lost, "backup now --timeout 3m -o json").code(0).json();
+    let from = format!("--from {} --timeout 3m", status["url"].as_str().expect("a URL"));
+    drop(lost);
+
+    let open = broker_at(&folder, &[]);
+    for restore in ["cluster restore", "topic restore orders"] {
+        run(&open, &format!("{restore} {from}"))
+            .code(1)
+            .says("--accept-unenforced-acls");
+        run(&open, &format!("{restore} {from} --accept-unenforced-acls --dry-run")).code(0);
+    }
+    let time = point["time"].as_str().expect("a time");
+    for (option, is_readmitted) in [("", false), (" --revert-access", true)] {
+        let broker = broker_at(&folder, &secured);
+        run(&broker, &format!("cluster restore {from} --at {time}{option}")).code(0);
+        for list in ["user list", "acl list"] {
+            let listed = run(&broker, list);
+            assert_eq!(listed.code(0).out.contains("leaver"), is_readmitted, "{listed:?}");
+        }
+    }
 }

@@ -394,7 +394,7 @@ fn declared_subjects_are_planned_applied_and_exported() {
         "all.toml",
         &run(
             broker,
-            &format!("export --subjects {}", path("schemas")),
+            &format!("export --overrides-only --subjects {}", path("schemas")),
             "",
         )
         .code(0)

@@ -316,26 +316,20 @@ async fn expired_records_and_lost_catalogs_are_reported() {
     broker.create_with("t", &[&[1]], &[BACKUP]).await;
     write(&broker, "t", batches(3)).await;
     back_up(&broker).await;
-    for (retention_ms, warnings) in [("1", 1), ("-1", 0)] {
-        let topic_settings = [("retention.ms".to_owned(), retention_ms.to_owned())].into();
+    for (name, value, refusal) in [
+        ("retention.ms", "0", Some(Code::FailedPrecondition)),
+        ("retention.bytes", "1", Some(Code::FailedPrecondition)),
+        ("retention.ms", "-1", None),
+    ] {
         let request = RestoreRequest {
             topic: "t".into(),
             new_name: "copy".into(),
-            topic_settings,
+            topic_settings: [(name.to_owned(), value.to_owned())].into(),
             dry_run: true,
             from: String::new(),
         };
-        assert_eq!(
-            admin(&broker)
-                .await
-                .restore(request)
-                .await
-                .unwrap()
-                .into_inner()
-                .warnings
-                .len(),
-            warnings
-        );
+        let response = admin(&broker).await.restore(request).await;
+        assert_eq!(response.err().map(|status| status.code()), refusal);
     }
     bucket
         .objects("/catalog/")

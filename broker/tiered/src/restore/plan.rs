@@ -2,7 +2,7 @@
 
 use super::hazards::{expiring_by, has_other_schemas};
 use super::points::{CONCURRENT_LOOKUPS, Shortfall, choose_catalog, too_early};
-use super::security::review_settings;
+use super::security::{broker_without_acls, review_settings, take_newest_access};
 use super::source::{ClusterSearch, SourceCluster, cluster_topics, find_cluster, find_topic};
 use super::target::check_new_cluster;
 use crate::context::TieredContext;
@@ -11,7 +11,6 @@ use crate::error::abridged;
 use crate::losses;
 use crate::remote_partition::{RemotePartition, log_key};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use logd_base::config::start::Acls;
 use logd_base::config::topic::TopicConfig;
 use logd_cluster::{
     ClusterBackup, ClusterState, Command, Coverage, CreateTopicError, FeatureLevel, LossCause,
@@ -22,6 +21,7 @@ use logd_proto::rpc::internal::backup as api;
 use logd_proto::topic_names::is_internal_topic;
 use logd_replication::partition::Manifest;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
 
@@ -228,6 +228,9 @@ impl Planner<'_> {
             return Err(too_early(&self.request.topic));
         }
         self.add_topics(&source, chosen, &ReplacedResources::default())?;
+        if source.url != self.context.cluster_url() && !source.state.acls.is_empty() {
+            self.check_acls(&BTreeMap::new()).await?;
+        }
         self.refuse_objections()
     }
 
@@ -243,10 +246,11 @@ impl Planner<'_> {
             self.warn(format!("topic {name} is in the bucket, but not in the backup's metadata; add it with `logctl topic restore {id} --as NAME`"));
         }
         self.warn_of_source_losses(&source, "");
+        let mut has_acls = !source.state.acls.is_empty();
         if let Some(at_ms) = self.options.at_ms {
             let earlier =
                 SourceCluster::read(source.url.clone(), source.directory.clone(), at_ms).await?;
-            let earlier = earlier.ok_or_else(|| too_early(&source.url))?;
+            let mut earlier = earlier.ok_or_else(|| too_early(&source.url))?;
             for topic in cluster_topics(&source.state) {
                 if !earlier.state.topics.contains_key(&topic.id.0) {
                     self.warn(format!(
@@ -254,6 +258,14 @@ impl Planner<'_> {
                         topic.name
                     ));
                 }
+            }
+            has_acls |= !earlier.state.acls.is_empty();
+            if !self.options.revert_access {
+                if take_newest_access(Arc::make_mut(&mut earlier.state), &source.state) {
+                    self.warn("users, ACLs or security settings have changed since that time, and their newest state is restored; --revert-access restores the earlier one".into());
+                }
+                // A damaged snapshot may have revoked more.
+                earlier.damage = earlier.damage.take().or(source.damage.take());
             }
             source = earlier;
         }
@@ -294,14 +306,8 @@ impl Planner<'_> {
         let mut backup = ClusterBackup::of(state);
         let warnings = review_settings(context, &mut backup.settings).await?;
         self.response.warnings.extend(warnings);
-        let (node, own) = (
-            context.cluster.node_id(),
-            context.cluster.view().settings.clone(),
-        );
-        if !state.acls.is_empty()
-            && context.settings.review(node, &own, &backup.settings).acls != Acls::On
-        {
-            self.warn("the backup has ACLs, but this cluster does not enforce them: every client can read the restored records until auth.acls=on".into());
+        if has_acls {
+            self.check_acls(&backup.settings).await?;
         }
         if let Some(replaced) = replaces.as_ref().filter(|_| has_file) {
             let own = context.cluster.view();
@@ -337,6 +343,18 @@ impl Planner<'_> {
             left_behind,
             ..backup
         })
+    }
+
+    /// For a source that has ACLs. `added` are the settings that the restore brings.
+    async fn check_acls(&mut self, added: &BTreeMap<String, String>) -> Result<(), Status> {
+        if let Some(node) = broker_without_acls(self.context, added).await? {
+            self.object(
+                self.options.accept_unenforced_acls,
+                format!("the backup has ACLs, but broker {node} does not enforce them, so every client could read the restored records"),
+                "set auth.acls=on, or pass --accept-unenforced-acls",
+            );
+        }
+        Ok(())
     }
 
     /// Warns of what no restore brings, and returns the topics whose records were uploaded before their metadata.

@@ -1,10 +1,12 @@
-//! Keeps a backup's dynamic settings from weakening the new cluster, or from closing one of its ports.
+//! Keeps a restore from granting access that the source refused, from weakening the new cluster, and from closing one of its ports.
 
 use crate::context::TieredContext;
 use logd_base::config::live::restricts_access;
-use logd_cluster::{BrokerQuery, QueryError};
+use logd_base::config::start::Acls;
+use logd_cluster::{BrokerQuery, ClusterState, QueryError};
 use logd_proto::rpc::internal::admin as api;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
 
@@ -54,6 +56,56 @@ pub async fn review_settings(
         format!("broker {node} is down or older, and has not checked the backup's security settings; run `logctl security check` afterwards")
     }));
     Ok(warnings)
+}
+
+/// Gives an earlier state the users, ACLs and security settings of the newest. Returns whether that has changed any.
+pub fn take_newest_access(earlier: &mut ClusterState, newest: &ClusterState) -> bool {
+    let mut settings = earlier.settings.of(None);
+    settings.retain(|name, _| !restricts_access(name));
+    let security = newest.settings.of(None).into_iter();
+    settings.extend(security.filter(|(name, _)| restricts_access(name)));
+    let differs = earlier.acls != newest.acls
+        || earlier.users != newest.users
+        || earlier.settings.all != settings;
+    (earlier.acls, earlier.users) = (newest.acls.clone(), newest.users.clone());
+    Arc::make_mut(&mut earlier.settings).set(None, settings);
+    differs
+}
+
+/// A live broker that would enforce no ACLs after a restore has added these settings.
+pub async fn broker_without_acls(
+    context: &TieredContext,
+    added: &BTreeMap<String, String>,
+) -> Result<Option<i32>, Status> {
+    let (view, node_id) = (context.cluster.view(), context.cluster.node_id());
+    let enforces_with = |added: &BTreeMap<String, String>| {
+        context.settings.review(node_id, &view.settings, added).acls == Acls::On
+    };
+    if !enforces_with(added) {
+        return Ok(Some(node_id));
+    }
+    // The others report only their present mode, and these settings change it on all of them.
+    if !enforces_with(&BTreeMap::new()) || added.contains_key("logd.auth.acls") {
+        return Ok(None);
+    }
+    let request = api::DescribeSecurityRequest {
+        here: true,
+        ..Default::default()
+    };
+    let query = BrokerQuery::admin(&context.cluster, REVIEW_TIMEOUT);
+    let responses =
+        query.others(move |mut client| async move { client.describe_security(request).await });
+    for (node, response) in responses.await {
+        match response {
+            _ if view.is_witness(node) => {}
+            Ok(response) if response.brokers.iter().any(|broker| broker.acls != "on") => {
+                return Ok(Some(node));
+            }
+            Ok(_) | Err(QueryError::Dead) => {}
+            Err(error) => return Err(Status::unavailable(error.of_broker(node).to_string())),
+        }
+    }
+    Ok(None)
 }
 
 async fn ask_brokers(

@@ -19,7 +19,7 @@ use crate::retry::StepRetry;
 use crate::watch::{Step, until_over};
 
 #[derive(Debug, Args)]
-pub struct Options {
+struct Options {
     /// The source cluster's remote.url, followed by its cluster ID if several share it [default: this cluster's
     /// remote.url]
     #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new())]
@@ -36,6 +36,9 @@ pub struct Options {
     /// Restore even records that retention deletes at once
     #[arg(long)]
     accept_expired: bool,
+    /// Restore from a backup with ACLs even if this cluster enforces none
+    #[arg(long)]
+    accept_unenforced_acls: bool,
     /// Show what would be restored, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -60,6 +63,15 @@ pub struct TopicOptions {
     options: Options,
     #[command(flatten)]
     rpc: Rpc,
+}
+
+#[derive(Debug, Args)]
+pub struct ClusterOptions {
+    #[command(flatten)]
+    options: Options,
+    /// With --at, also restore the users, ACLs and security settings of that time, instead of the newest
+    #[arg(long, requires = "at")]
+    revert_access: bool,
 }
 
 struct RestorePlan {
@@ -131,10 +143,13 @@ pub async fn topic(context: &Context, topic: TopicOptions) -> Result<Exit, Failu
 pub async fn cluster(
     context: &Context,
     operator: &mut Operator,
-    options: Options,
+    cluster: ClusterOptions,
 ) -> Result<Exit, Failure> {
-    let request = options.request(String::new(), None);
-    run(context, operator, request, options.no_wait).await
+    let request = api::RestoreWithOptionsRequest {
+        revert_access: cluster.revert_access,
+        ..cluster.options.request(String::new(), None)
+    };
+    run(context, operator, request, cluster.options.no_wait).await
 }
 
 impl Options {
@@ -151,6 +166,7 @@ impl Options {
             at_ms: self.at,
             accept_data_loss: self.accept_data_loss,
             accept_expired: self.accept_expired,
+            accept_unenforced_acls: self.accept_unenforced_acls,
             ..Default::default()
         }
     }

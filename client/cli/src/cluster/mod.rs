@@ -38,7 +38,7 @@ pub enum Action {
         action: rebalance::Action,
     },
     /// Restore topics, group offsets, configs, ACLs, users and quotas from a backup into this empty cluster
-    Restore(restore::Options),
+    Restore(restore::ClusterOptions),
 }
 
 /// As `logctl cluster health --wait healthy`.
