@@ -133,7 +133,11 @@ fn the_verification_of_a_topic_covers_the_schemas() {
 #[test]
 fn two_leading_underscores_do_not_make_a_topic_internal() {
     let (_folder, broker) = backed_up_broker();
-    run(&broker, "topic create __connect-offsets -c logd.backup.enable=false").code(0);
+    run(
+        &broker,
+        "topic create __connect-offsets -c logd.backup.enable=false",
+    )
+    .code(0);
     run(&broker, "backup verify")
         .code(0)
         .says("not backed up: __connect-offsets");
@@ -647,12 +651,49 @@ fn a_restored_or_exported_topic_keeps_the_retention_that_it_inherited() {
         run(&broker, &format!("{shortened} --accept-expired --dry-run")).code(0);
         run(&broker, &restore).code(0);
         let settings = own_settings(&broker);
-        assert!(settings.contains(unlimited) && !settings.contains("cleanup.policy"), "{settings}");
+        assert!(
+            settings.contains(unlimited) && !settings.contains("cleanup.policy"),
+            "{settings}"
+        );
         run(&broker, "consume ledger -e").code(0).out("old\n");
     }
     let broker = Broker::start();
-    broker.run_with(&["apply", "-"], &exported.code(0).out).code(0);
+    broker
+        .run_with(&["apply", "-"], &exported.code(0).out)
+        .code(0);
     assert!(own_settings(&broker).contains(unlimited));
+}
+
+#[test]
+fn a_witness_plans_a_restore_with_the_defaults_of_the_brokers() {
+    let (folder, broker) = backed_up_broker();
+    let rpc = |broker: &Broker| {
+        broker
+            .node
+            .as_ref()
+            .expect("it runs")
+            .bound()
+            .rpc
+            .to_string()
+    };
+    let witness = broker_at(
+        &folder,
+        &[
+            ("node.role", "witness"),
+            ("node.seeds", &rpc(&broker)),
+            ("topics.retention_ms", "1"),
+        ],
+    );
+    let restore = format!(
+        "topic restore orders --as copy --timeout 3m --rpc {}",
+        rpc(&witness)
+    );
+    until("the witness is in contact", || {
+        let plan = run(&broker, &format!("{restore} --dry-run"));
+        plan.code == Some(0) && !plan.err.contains("warning")
+    });
+    run(&broker, &restore).code(0);
+    assert!(!own_settings(&broker).contains("retention"));
 }
 
 #[test]
@@ -662,13 +703,24 @@ fn a_topic_is_restored_only_beside_the_schemas_of_its_own_registry() {
     let register = |broker: &Broker, schema: &str| {
         let file = folder.path().join("value.avsc");
         fs::write(&file, schema).expect("a file");
-        run(broker, &format!("schema register a-value {}", file.display())).code(0);
+        run(
+            broker,
+            &format!("schema register a-value {}", file.display()),
+        )
+        .code(0);
     };
     let shop = start();
     register(&shop, r#""string""#);
-    run(&shop, "topic create refunds -p 1 -c logd.backup.enable=true").code(0);
+    run(
+        &shop,
+        "topic create refunds -p 1 -c logd.backup.enable=true",
+    )
+    .code(0);
     let status = run(&shop, "backup now --timeout 3m -o json").code(0).json();
-    let from = format!("--from {} --timeout 3m", status["url"].as_str().expect("a URL"));
+    let from = format!(
+        "--from {} --timeout 3m",
+        status["url"].as_str().expect("a URL")
+    );
     let restore = format!("topic restore refunds --as copy {from}");
     run(&shop, &format!("{restore} --dry-run")).code(0);
 
@@ -703,7 +755,10 @@ fn a_restore_grants_no_access_that_its_source_refused() {
     run(&lost, "user delete leaver").code(0);
     run(&lost, "acl delete --principal User:leaver --yes").code(0);
     let status = run(&lost, "backup now --timeout 3m -o json").code(0).json();
-    let from = format!("--from {} --timeout 3m", status["url"].as_str().expect("a URL"));
+    let from = format!(
+        "--from {} --timeout 3m",
+        status["url"].as_str().expect("a URL")
+    );
     drop(lost);
 
     let open = broker_at(&folder, &[]);
@@ -711,15 +766,48 @@ fn a_restore_grants_no_access_that_its_source_refused() {
         run(&open, &format!("{restore} {from}"))
             .code(1)
             .says("--accept-unenforced-acls");
-        run(&open, &format!("{restore} {from} --accept-unenforced-acls --dry-run")).code(0);
+        run(
+            &open,
+            &format!("{restore} {from} --accept-unenforced-acls --dry-run"),
+        )
+        .code(0);
     }
     let time = point["time"].as_str().expect("a time");
     for (option, is_readmitted) in [("", false), (" --revert-access", true)] {
         let broker = broker_at(&folder, &secured);
-        run(&broker, &format!("cluster restore {from} --at {time}{option}")).code(0);
+        run(
+            &broker,
+            &format!("cluster restore {from} --at {time}{option}"),
+        )
+        .code(0);
         for list in ["user list", "acl list"] {
             let listed = run(&broker, list);
-            assert_eq!(listed.code(0).out.contains("leaver"), is_readmitted, "{listed:?}");
+            assert_eq!(
+                listed.code(0).out.contains("leaver"),
+                is_readmitted,
+                "{listed:?}"
+            );
         }
     }
+}
+
+#[test]
+fn a_missing_partition_of_a_deleted_topic_stops_its_restore() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let broker = broker_at(&folder, &[]);
+    run(
+        &broker,
+        "topic create orders -p 2 -c logd.backup.enable=true",
+    )
+    .code(0);
+    broker
+        .run_with(&["produce", "orders", "-p", "1"], "a\n")
+        .code(0);
+    run(&broker, "backup now --timeout 3m").code(0);
+    run(&broker, "topic delete orders --yes").code(0);
+    let object = data_object(folder.path()).expect("an object");
+    fs::remove_dir_all(object.ancestors().nth(2).expect("its partition")).expect("a folder");
+    run(&broker, "topic restore orders")
+        .code(1)
+        .says("orders/1 would lack");
 }

@@ -608,9 +608,7 @@ impl Planner<'_> {
             ));
         }
         // Older builds write no catalog for an empty partition.
-        let has_all_catalogs = source.state.features >= FeatureLevel::BACKUP_LOSSES
-            && is_uploaded
-            && source.state.topics.contains_key(&topic.id.0);
+        let has_all_catalogs = source.state.features >= FeatureLevel::BACKUP_LOSSES && is_uploaded;
         // A crash during an upload looks like a lost catalog. That must not stop the restore, but the source has more.
         let records_unfinished = source.url != self.context.cluster_url()
             && require_losses(&self.context.cluster.view()).is_ok();
