@@ -115,6 +115,8 @@ class Deployment(Cluster):
         self.wait("a broker does not join", lambda: all(len(broker.metadata([])["brokers"]) >= len(self.brokers) for broker in self.brokers))
         self.wait_level()
         self.wait_healthy()
+        if "remote.url" in self.settings and self.level >= BUCKET_LEVEL:
+            self.eventually(lambda: self.logctl("cluster", "config", "set", "logd.backup.enable=false"))  # or local topics fail every backup
 
     def shut_down(self, nodes: Iterable[Logd], signal: str) -> None:
         for node in nodes:

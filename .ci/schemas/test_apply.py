@@ -64,7 +64,7 @@ def test_a_repeated_entry_is_planned_once(logctl):
 def test_subjects_whose_names_are_too_long_for_a_file_are_exported(registry, logctl):
     for name in TYPES:
         registry.register("x" * 300 + name, {"schema": json.dumps(name)})
-    pathlib.Path("all.toml").write_text(logctl.output("export", "--subjects", "exported"))
+    pathlib.Path("all.toml").write_text(logctl.output("export", "--overrides-only", "--subjects", "exported"))
     assert sorted(json.loads(path.read_text()) for path in pathlib.Path("exported").iterdir()) == list(TYPES)
     logctl.output("apply", "all.toml", "--diff")
 

@@ -318,6 +318,8 @@ def check_one_broker(report, binaries, options):
     broker = brokers.make(options, settings=settings).start()
     try:
         create_link(source.start(), broker)
+        logctl = Logctl(pathlib.Path(broker.binary).with_name("logctl"), "-b", broker.bootstrap, timeout=DEADLINE)
+        logctl.output("cluster", "config", "set", "logd.backup.enable=false")  # a topic without this setting is a problem of the backup
         admin = admin_address(broker)
         until(30, "the tree has a leader", lambda: zookeeper_mode(zookeeper))
         until(30, "an object is stored", lambda: s3_put(s3, "/seen") and s3_put(s3, "/seen/object", b"value"))

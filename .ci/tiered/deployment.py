@@ -62,6 +62,7 @@ class Deployment(brokers.Cluster):
     def __enter__(self) -> Self:
         try:
             self.start_healthy()
+            self.logctl("cluster", "config", "set", "logd.backup.enable=false")  # only the topics that ask for it are uploaded
         except BaseException:
             self.kill()
             raise

@@ -14,6 +14,9 @@ from model.operations.topics import delete_topic, has_bucket, trim
 from model.state import Pending
 from model.system import System
 
+# Histories write records that are older than their topic's retention, and the model knows which of them may be gone.
+EXPIRED = "--accept-expired"
+
 
 def can_back_up(system: System) -> bool:
     return has_bucket(system) and not system.model.open_transactions
@@ -78,11 +81,11 @@ def restore_topic(system: System, topic: str, target: str, after_trim: bool) -> 
     require(any(log.required() for log in source.logs) and cluster.can_create_partitions)
     require(not after_trim or (cluster.level >= LOSS_TRACKING_LEVEL and not source.compacted and source.logs[0].required()))
     backup(system, "now")
-    restored, flags = copy.deepcopy(source), []
+    restored, flags = copy.deepcopy(source), [EXPIRED]
     if after_trim:
         second = int(time.time()) + 1
         time.sleep(1.1)  # restore points are named by the clock
-        flags = ["--at", time.strftime("%FT%TZ", time.gmtime(second))]
+        flags += ["--at", time.strftime("%FT%TZ", time.gmtime(second))]
         trim(system, topic, 0, 100)
         backup(system, "now")
     if target in system.model.topics:
@@ -115,13 +118,13 @@ def wipe_and_restore(system: System, backs_up: bool, trouble: str, pick: int) ->
     [source] = cluster.bucket.iterdir()
     cluster.create()
     if trouble == "kill":
-        cluster.logctl("cluster", "restore", "--no-wait")
+        cluster.logctl("cluster", "restore", EXPIRED, "--no-wait")
         cluster.kill()
         cluster.launch(cluster.all_nodes)
     elif trouble != "none" and (path := choose(source, "*/*/data/*", pick)):
         restore_without(cluster, path if trouble == "missing-object" else path.parent.parent)
     else:
-        cluster.logctl("cluster", "restore")
+        cluster.logctl("cluster", "restore", EXPIRED)
     cluster.eventually(lambda: cluster.logctl("backup", "verify"))
     shutil.rmtree(source)
     for log in model.logs():
@@ -133,12 +136,12 @@ def wipe_and_restore(system: System, backs_up: bool, trouble: str, pick: int) ->
 def restore_without(cluster: Deployment, path: pathlib.Path) -> None:
     """A part of the backup is missing. The operator puts it back only if a command complains."""
     aside = path.rename(cluster.home / f"aside-{time.monotonic_ns()}")
-    plan = cluster.try_logctl("cluster", "restore", "--dry-run")
+    plan = cluster.try_logctl("cluster", "restore", EXPIRED, "--dry-run")
     if plan.returncode or "warning" in plan.stderr:
         aside.rename(path)
-        cluster.logctl("cluster", "restore")
+        cluster.logctl("cluster", "restore", EXPIRED)
         return
-    cluster.logctl("cluster", "restore", "--no-wait")
+    cluster.logctl("cluster", "restore", EXPIRED, "--no-wait")
     time.sleep(1)  # holds the fault
     if cluster.try_logctl("backup", "verify").returncode:
         aside.rename(path)

@@ -13,6 +13,7 @@ from model.clients import Clients
 from model.deployment import LEVEL_HOLD, Deployment
 from model.operation import BOOLEANS, BUSY, NODES, PARTITIONS, TEMPORARY, TOPIC_NAMES, NotApplicable, operation, require
 from model.operations import brokers, mirrors
+from model.operations.backups import EXPIRED
 from model.operations.groups import SHARE_GROUP, share_consume
 from model.operations.topics import has_bucket
 from model.state import Copy, Log, Violation
@@ -132,7 +133,7 @@ def busy_restore_topic(system: System, topic: str, **load: Any) -> None:
     require(can_back_up(system) and system.topic(topic).uploaded and any(log.records for log in system.topic(topic).logs))
     with Load(system, **load).running() as busy:
         busy.back_up("now")
-        system.cluster.logctl("topic", "restore", topic, "--as", RESTORED)
+        system.cluster.logctl("topic", "restore", topic, "--as", RESTORED, EXPIRED)
     logs = copy.deepcopy(system.topic(topic).logs)
     for log in logs:
         log.topic = RESTORED
@@ -186,11 +187,11 @@ def busy_restore_cluster(system: System, command: str, lost: str, disaster: str,
         else:
             time.sleep(3)
     # Only these topics may differ from the backup, or explain a complaint.
-    changed, uploaded, flags = busy.applications.changed_topics | (cluster.topic_names() - names), set(), []
+    changed, uploaded, flags = busy.applications.changed_topics | (cluster.topic_names() - names), set(), [EXPIRED]
     if disaster == "later":
         uploaded = {each["topic"] for each in cluster.query("backup", "status")["partitions"] if each["remote_end"]}
     if disaster == "deletion":
-        flags = ["--at", time.strftime("%FT%TZ", time.gmtime())]
+        flags += ["--at", time.strftime("%FT%TZ", time.gmtime())]
         time.sleep(1.1)  # restore points are named by the clock
         for name in model.topics:
             cluster.logctl("topic", "delete", name, "--yes")

@@ -16,7 +16,7 @@ async fn the_topic_page_shows_both_tiers_and_why_uploads_fail() {
         ("LOGD_REMOTE__UPLOAD_INTERVAL_MS", "100"),
     ]);
     let mut socket = broker.connect().await;
-    create(&mut socket, "local", 1, &[]).await;
+    create(&mut socket, "local", 1, &[("logd.backup.enable", "false")]).await;
     create(
         &mut socket,
         "tiered",
@@ -54,4 +54,17 @@ async fn the_topic_page_shows_both_tiers_and_why_uploads_fail() {
             && page.body.contains("card health warn")
     };
     until_seen("the overview's warning", || browser.get("/console/"), warns).await;
+}
+
+#[tokio::test]
+async fn the_overview_and_the_metrics_show_a_topic_that_is_not_backed_up() {
+    let bucket = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", bucket.path().display());
+    let broker = Broker::start_with(&[("LOGD_REMOTE__URL", url.as_str())]);
+    create(&mut broker.connect().await, "forgotten", 1, &[]).await;
+    let browser = Browser::of(broker.admin).await;
+    let warns = |page: &Page| page.body.contains("not backed up: forgotten");
+    until_seen("the overview's warning", || browser.get("/console/"), warns).await;
+    let problems = async || broker.metric("logd_remote_backup_problems");
+    until_seen("the gauge", problems, |count| *count == 1.0).await;
 }
