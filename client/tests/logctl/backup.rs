@@ -657,7 +657,7 @@ fn a_restored_or_exported_topic_keeps_the_retention_that_it_inherited() {
         );
         run(&broker, "consume ledger -e").code(0).out("old\n");
     }
-    let broker = Broker::start();
+    let broker = broker_at(&folder, &[]);
     broker
         .run_with(&["apply", "-"], &exported.code(0).out)
         .code(0);
