@@ -150,7 +150,8 @@ fn offsets_are_taken_from_groups_and_files() {
         assert_eq!(committed(&broker, "readers"), 4, "from {text}");
     }
     let stdin = ["group", "seek", "third", "--to-file", "-", "--execute"];
-    broker.run_with(&stdin, "orders,0,7\nother,0,1\n").code(0);
+    let several = "third,orders,0,7\nreaders,orders,0,1\n";
+    broker.run_with(&stdin, several).code(0);
     assert_eq!(committed(&broker, "third"), 7);
     broker.run_with(&stdin, "orders;0;6\n").code(0);
     assert_eq!(committed(&broker, "third"), 6);
@@ -160,17 +161,27 @@ fn offsets_are_taken_from_groups_and_files() {
         .says("line 1: ");
     let misspelt = "orders,0,5\nordres,0,1\n";
     let strict = [&stdin[..], &["--strict"]].concat();
-    broker.run_with(&strict, misspelt).code(3).says("ordres/0");
+    for line in [&stdin[..], &strict] {
+        broker.run_with(line, misspelt).code(3).says("ordres/0");
+    }
     assert_eq!(committed(&broker, "third"), 6);
     broker
-        .run_with(&stdin, misspelt)
+        .run_with(&[&stdin[..], &["--skip-unknown"]].concat(), misspelt)
         .code(0)
         .says("did you mean \"orders\"?");
     assert_eq!(committed(&broker, "third"), 5);
     let utf16 = format!("\u{feff}{misspelt}");
     let utf16: Vec<u8> = utf16.encode_utf16().flat_map(u16::to_le_bytes).collect();
     std::fs::write(&file, utf16).expect("a file");
-    let export = broker.run(&["group", "seek", "third", "--to-file", path, "--export"]);
+    let export = broker.run(&[
+        "group",
+        "seek",
+        "third",
+        "--to-file",
+        path,
+        "--export",
+        "--skip-unknown",
+    ]);
     export.code(0).out("orders,0,5\n").says("warning: ordres/0");
     let absent = ["group", "seek", "third", "--to-file", "/nowhere/at-all"];
     broker.run(&absent).code(3).says("cannot read");
@@ -365,7 +376,12 @@ fn groups_move_on_when_their_coordinator_is_gone() {
     let stale = "orders,0,0\ngone,0,0\n";
     let file = cluster.folder.path().join("offsets");
     std::fs::write(&file, stale).expect("a file");
-    let left = seek(&["--to-file", file.to_str().expect("UTF-8"), "--execute"]);
+    let left = seek(&[
+        "--to-file",
+        file.to_str().expect("UTF-8"),
+        "--execute",
+        "--skip-unknown",
+    ]);
     assert!(
         left.code(0).out.contains("left out: does not exist"),
         "{left:?}"

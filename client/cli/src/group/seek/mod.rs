@@ -46,12 +46,14 @@ pub struct Options {
     #[arg(long, value_name = "GROUP", conflicts_with = "to_file")]
     to_group: Option<String>,
     /// Read offsets from this file (- for stdin): the output of --export or `group describe -o json`, or
-    /// `topic,partition,offset` rows separated by commas, semicolons or tabs
+    /// `topic,partition,offset` or `group,topic,partition,offset` rows separated by commas, semicolons or tabs
     #[arg(long, visible_alias = "from-file", value_name = "FILE")]
     to_file: Option<String>,
-    /// Change nothing and exit with 3 if --to-file lists a partition that does not exist, instead of skipping the row
-    /// with a warning
+    /// Skip the rows of --to-file whose partitions do not exist
     #[arg(long, requires = "to_file")]
+    skip_unknown: bool,
+    /// Change nothing and exit with 3 if there is such a row, which is the default
+    #[arg(long, requires = "to_file", conflicts_with = "skip_unknown")]
     strict: bool,
     #[command(flatten)]
     narrow: Narrow,
@@ -108,7 +110,8 @@ pub(super) async fn run(context: &Context, mut options: Options) -> Result<Exit,
         partitions: look::rows(&admin, meant, &committed, &target).await?,
     };
     if options.to_file.is_some() {
-        check_file_rows(context, &admin, &plan, options.strict).await?;
+        let strict = options.strict || !options.skip_unknown;
+        check_file_rows(context, &admin, &plan, strict).await?;
     }
     if options.export {
         for row in plan
@@ -160,11 +163,12 @@ async fn check_file_rows(
         Err(_) => lookup::topic_hint(admin, topic).await,
     };
     if strict {
+        let message = format!("{message}; correct such rows, or pass --skip-unknown");
         return Err(Failure::not_found(message).hint(hint));
     }
-    context.out.warn(&format!(
-        "{message}; such rows are skipped (--strict fails instead)\n  hint: {hint}"
-    ));
+    context
+        .out
+        .warn(&format!("{message}; such rows are skipped\n  hint: {hint}"));
     Ok(())
 }
 

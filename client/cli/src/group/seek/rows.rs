@@ -1,17 +1,57 @@
 //! Parses offsets from CSV as tools and spreadsheets save it. Pure.
 //!
-//! No data row is skipped and no number is guessed: a row that is invalid or ambiguous rejects the file.
+//! No data row is skipped, no column is dropped and no number is guessed: a row that is invalid or ambiguous rejects the file.
 
 use csv::{ReaderBuilder, StringRecord, Trim};
 
 const COLUMNS: [&str; 3] = ["topic", "partition", "offset"];
 
+/// The names of a group column, as [`CsvLine::name`] spells them.
+const GROUP_COLUMNS: [&str; 4] = ["group", "groupid", "consumergroup", "consumergroupid"];
+
+/// The other columns that cannot change what a row means.
+const REMARK_COLUMNS: [&str; 8] = [
+    "note",
+    "notes",
+    "comment",
+    "comments",
+    "remark",
+    "remarks",
+    "description",
+    "lag",
+];
+
 #[derive(Debug)]
 pub struct OffsetRow {
     pub line: usize,
+    pub group: Option<String>,
     pub topic: String,
     pub partition: i32,
     pub offset: i64,
+}
+
+/// Where the fields of a row are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Layout {
+    group: Option<usize>,
+    /// Those of [`COLUMNS`].
+    columns: [usize; 3],
+}
+
+/// What Kafka's tools export for one group, and for several.
+const ONE_GROUP: Layout = Layout {
+    group: None,
+    columns: [0, 1, 2],
+};
+const SEVERAL_GROUPS: Layout = Layout {
+    group: Some(0),
+    columns: [1, 2, 3],
+};
+
+impl Layout {
+    fn has(self, column: usize) -> bool {
+        self.group == Some(column) || self.columns.contains(&column)
+    }
 }
 
 /// A line that is neither empty nor a comment.
@@ -42,15 +82,20 @@ fn parse_with(text: &str, separator: u8) -> Result<Vec<OffsetRow>, (usize, Strin
     let header = lines
         .iter()
         .enumerate()
-        .find_map(|(at, line)| Some((at, line.header_columns()?)));
+        .find_map(|(at, line)| Some((at, line.header_layout()?)));
+    let headerless = &lines[..header.map_or(lines.len(), |(at, _)| at)];
+    let exported = match headerless.iter().any(CsvLine::begins_with_group) {
+        true => SEVERAL_GROUPS,
+        false => ONE_GROUP,
+    };
     let mut rows = Vec::new();
     for (at, line) in lines.iter().enumerate() {
         let row = match header {
             Some((header_at, _)) if at < header_at && line.is_title() => continue,
-            Some((header_at, _)) if at < header_at => line.row([0, 1, 2], COLUMNS.len()),
-            Some((_, columns)) if line.header_columns() == Some(columns) => continue,
-            Some((header_at, columns)) => line.row(columns, lines[header_at].width()),
-            None => line.row([0, 1, 2], COLUMNS.len()),
+            Some((header_at, _)) if at < header_at => line.row(exported, None),
+            Some((header_at, _)) if line.names().eq(lines[header_at].names()) => continue,
+            Some((header_at, layout)) => line.row(layout, Some(&lines[header_at])),
+            None => line.row(exported, None),
         };
         rows.push(row.map_err(|why| (line.number, format!("{:?}: {why}", line.text)))?);
     }
@@ -109,15 +154,31 @@ impl CsvLine<'_> {
         self.fields.len() - trailing.count()
     }
 
-    /// The positions of topic, partition and offset, if this line is a header.
-    fn header_columns(&self) -> Option<[usize; 3]> {
-        let find =
-            |name| (0..self.fields.len()).find(|at| self.field(*at).eq_ignore_ascii_case(name));
-        match COLUMNS.map(find) {
-            [Some(topic), Some(partition), Some(offset)] => Some([topic, partition, offset]),
-            [None, Some(1), Some(2)] => Some([0, 1, 2]),
-            _ => None,
-        }
+    /// A header's field, in lower case and without spaces, hyphens and the like.
+    fn name(&self, column: usize) -> String {
+        let letters = self.field(column).chars().filter(|c| c.is_alphanumeric());
+        letters.flat_map(char::to_lowercase).collect()
+    }
+
+    fn names(&self) -> impl Iterator<Item = String> {
+        (0..self.width()).map(|column| self.name(column))
+    }
+
+    /// `None` unless this line is a header.
+    fn header_layout(&self) -> Option<Layout> {
+        let find = |wanted: &[&str]| self.names().position(|name| wanted.contains(&&*name));
+        let group = find(&GROUP_COLUMNS);
+        let columns = match COLUMNS.map(|name| find(&[name])) {
+            [Some(topic), Some(partition), Some(offset)] => [topic, partition, offset],
+            [None, Some(1), Some(2)] if group != Some(0) => [0, 1, 2],
+            _ => return None,
+        };
+        Some(Layout { group, columns })
+    }
+
+    /// In `orders,0,1,200`, the offset has a separator.
+    fn begins_with_group(&self) -> bool {
+        self.width() == 4 && integer(self.field(1)).is_none() && integer(self.field(2)).is_some()
     }
 
     /// Whether a line above the header is free text rather than data.
@@ -127,10 +188,35 @@ impl CsvLine<'_> {
             .all(|field| integer(field.trim_matches([' ', '"'])).is_none())
     }
 
-    fn row(&self, columns: [usize; 3], width: usize) -> Result<OffsetRow, String> {
-        let [topic, partition, offset] = columns.map(|column| self.field(column));
-        if self.width() > width || [topic, partition, offset].contains(&"") {
-            return Err("expected a topic, a partition and an offset, in plain digits".to_owned());
+    /// Refuses a value that would be dropped, although it may say whose row this is or what its offset counts.
+    fn check_other_columns(&self, layout: Layout, header: &CsvLine<'_>) -> Result<(), String> {
+        let mut others =
+            (0..self.width()).filter(|at| !layout.has(*at) && !self.field(*at).is_empty());
+        let is_row_number =
+            |at| at == 0 && header.name(0).is_empty() && integer(self.field(0)).is_some();
+        match others.find(|at| !REMARK_COLUMNS.contains(&&*header.name(*at)) && !is_row_number(*at))
+        {
+            None => Ok(()),
+            Some(at) => Err(format!(
+                "column {}, {:?}, may change what the row means; delete it, or name it `note` if it does not",
+                at + 1,
+                header.field(at)
+            )),
+        }
+    }
+
+    fn row(&self, layout: Layout, header: Option<&CsvLine<'_>>) -> Result<OffsetRow, String> {
+        let [topic, partition, offset] = layout.columns.map(|column| self.field(column));
+        let group = layout.group.map(|column| self.field(column));
+        let width = header.map_or(layout.columns[2] + 1, CsvLine::width);
+        if self.width() > width || [topic, partition, offset].contains(&"") || group == Some("") {
+            let group = group.map_or("", |_| "a group, ");
+            return Err(format!(
+                "expected {group}a topic, a partition and an offset, in plain digits"
+            ));
+        }
+        if let Some(header) = header {
+            self.check_other_columns(layout, header)?;
         }
         let invalid = |name, text| {
             format!(
@@ -140,6 +226,7 @@ impl CsvLine<'_> {
         let index = integer(partition).and_then(|index| i32::try_from(index).ok());
         Ok(OffsetRow {
             line: self.number,
+            group: group.map(str::to_owned),
             topic: topic.to_owned(),
             partition: index.ok_or_else(|| invalid("partition", partition))?,
             offset: integer(offset).ok_or_else(|| invalid("offset", offset))?,
@@ -180,6 +267,7 @@ mod tests {
             "Report 2026,,\n,,\nTOPIC,Partition,Offset \na,0,1200\nb,1,7\n",
             "offset;note;partition;topic\n1200;\"x;\ny\";0;a\n7;;1;b\n",
             "a,0,1200\ntopic,partition,offset\nb,1,7\n",
+            ",topic,partition,offset\n0,a,0,1200\n1,b,1,7\n",
         ] {
             let rows = parse(text).unwrap_or_else(|why| panic!("{text:?}: {why}"));
             let rows: Vec<_> = rows
@@ -196,6 +284,17 @@ mod tests {
             ("a;0;1\n\nb;0;15.000", 3),
             ("a,0,1.23457E+11", 1),
             ("a,0,1.5", 1),
+            ("a,0,1,200", 1),
+            ("g,a,0,1\na,1,1", 2),
+            ("group,topic,partition,offset\ng,a,0,1\n,a,1,1", 3),
+            ("group,partition,offset\ng,0,1", 1),
+            ("cluster;topic;partition;offset\neu;a;0;1", 2),
+            ("topic,partition,offset,offset\na,0,1,2", 2),
+            (",topic,partition,offset\naudit,a,0,1", 2),
+            (
+                "topic,partition,offset\na,0,1\ntopic,partition,offset,group\nb,0,1,g",
+                3,
+            ),
             ("topic,partition,offset,\na,0,1,200", 2),
             ("a,x,1\ntopic,partition,offset\nb,0,1", 1),
             ("topic,partition,offset,note\na,0,1,\"open\nb,0,1,x\n", 2),

@@ -1,4 +1,4 @@
-//! Offsets in a file: as `topic,partition,offset`, which Kafka's own tools read and write too, and as the JSON of
+//! Offsets in a file: as `topic,partition,offset` or `group,topic,partition,offset`, which Kafka's own tools read and write too, and as the JSON of
 //! `logctl group describe`.
 //!
 //! Promise: what is written here can be read here. A line that makes no sense refuses the whole file.
@@ -16,8 +16,7 @@ use super::rows;
 /// Some hundred thousand partitions.
 const BYTES_MAX: u64 = 64 << 20;
 
-const EXPECTED: &str =
-    "expected lines `topic,partition,offset`, or what `logctl group describe -o json` prints";
+const EXPECTED: &str = "expected lines `topic,partition,offset` or `group,topic,partition,offset`, or what `logctl group describe -o json` prints";
 
 pub type Offsets = BTreeMap<(String, i32), i64>;
 
@@ -95,7 +94,7 @@ fn parse(text: &str, group: &str) -> Result<Offsets, String> {
     let text = text.trim_start_matches('\u{feff}');
     let offsets = match text.trim_start().starts_with(['[', '{']) {
         true => from_json(text, group)?,
-        false => from_lines(text)?,
+        false => from_lines(text, group)?,
     };
     match offsets.is_empty() {
         true => Err("there are no offsets in it".to_owned()),
@@ -121,9 +120,25 @@ fn from_json(text: &str, group: &str) -> Result<Offsets, String> {
     Ok(offsets)
 }
 
-fn from_lines(text: &str) -> Result<Offsets, String> {
+fn from_lines(text: &str, group: &str) -> Result<Offsets, String> {
+    let mut rows = rows::parse(text)?;
+    if let Some(named) = rows.iter().find_map(|row| row.group.clone()) {
+        if let Some(row) = rows.iter().find(|row| row.group.is_none()) {
+            return Err(format!(
+                "line {}: other rows name a group, and this one does not",
+                row.line
+            ));
+        }
+        rows.retain(|row| row.group.as_deref() == Some(group));
+        if rows.is_empty() {
+            return Err(format!(
+                "group {group:?} is not among its groups, such as {named:?}; to copy another group's offsets, keep \
+                 only its rows and delete the group column"
+            ));
+        }
+    }
     let mut offsets = Offsets::new();
-    for row in rows::parse(text)? {
+    for row in rows {
         let added = add(&mut offsets, row.topic, row.partition, row.offset);
         added.map_err(|why| format!("line {}: {why}", row.line))?;
     }
@@ -183,13 +198,36 @@ mod tests {
     }
 
     #[test]
+    fn only_the_named_groups_rows_count() {
+        let rows = "g,orders,0,42\n\"a,b\",orders,0,90\naudit,refunds,0,90\ng,orders,1,7\n";
+        for header in [
+            "",
+            "group,topic,partition,offset\n",
+            "Consumer Group,TOPIC,Partition,Offset\n",
+        ] {
+            assert_eq!(
+                parse(&format!("{header}{rows}"), "g"),
+                Ok(offsets()),
+                "{header}"
+            );
+        }
+        let reordered =
+            "topic;partition;offset;group.id\norders;0;42;g\norders;1;9;h\norders;1;7;g";
+        assert_eq!(parse(reordered, "g"), Ok(offsets()));
+    }
+
+    #[test]
     fn a_line_that_makes_no_sense_refuses_all() {
         for (text, said) in [
             ("", "no offsets"),
             ("orders,0,42\norders,1", "line 2: \"orders,1\""),
             ("orders,x,42", "line 1"),
             ("orders,0,-1", "0 or more"),
-            ("g,orders,0,42", "line 1"),
+            ("audit,orders,0,42", "\"g\" is not among its groups"),
+            (
+                "orders,1,7\ngroup,topic,partition,offset\ng,orders,0,42",
+                "line 1: other rows",
+            ),
             ("orders,0,1\norders,0,2", "two offsets"),
             ("a\u{1b}[2J", "a\\u{1b}[2J"),
             ("{\"a\": 1}", "expected"),
