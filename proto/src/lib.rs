@@ -1,6 +1,6 @@
 //! Kafka's, ZooKeeper's and logd's wire formats: bytes to values and back.
 //!
-//! [`rpc`] has the gRPC messages and stubs, and [`topic_names`] the internal topics. All other items are those of
+//! [`rpc`] has the gRPC messages and stubs. All other items are those of
 //! `logd-codec`, a separate crate so that `logd-client` needs no gRPC stack.
 
 #![cfg_attr(
@@ -13,6 +13,5 @@
 )]
 
 pub mod rpc;
-pub mod topic_names;
 
 pub use logd_codec::*;

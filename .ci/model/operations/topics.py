@@ -50,7 +50,7 @@ def delete_topic(system: System, topic: str) -> None:
 def add_partition(system: System, topic: str) -> None:
     count = len(system.topic(topic).logs) + 1
     require(count <= len(PARTITIONS) and system.cluster.can_create_partitions)
-    system.change_metadata("topic", "add-partitions", topic, "--to", count)
+    system.change_metadata("topic", "add-partitions", topic, "--to", count, "--yes")
     system.topic(topic).grow(count)
 
 

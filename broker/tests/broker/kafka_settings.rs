@@ -139,4 +139,7 @@ async fn a_single_broker_describes_the_replication_factors_that_it_uses() {
     }
     let created = try_create(socket, "__consumer_offsets", &[]).await;
     assert_eq!((created.error_code, created.replication_factor), (0, 1));
+    let configs = created.configs.expect("the topic's configuration");
+    let policy = configs.iter().find(|c| c.name.as_str() == "cleanup.policy");
+    assert_eq!(policy.and_then(|c| c.value.as_deref()), Some("compact"));
 }

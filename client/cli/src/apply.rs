@@ -14,6 +14,7 @@ use logctl_common::output::{Format, Shown, Table};
 use logctl_common::registry::RegistryOptions;
 use logd_client_tools::resources::{self, Action, Change, LoadError, Mode, PlanError, Problem};
 use logd_client_tools::resources::{Resources, Summary};
+use logd_client_tools::topics::REMAPPING;
 use replication::FactorChange;
 use serde::Serialize;
 use serde_json::json;
@@ -32,7 +33,7 @@ pub struct Options {
     /// Also delete what the file does not declare, for each kind that it contains, but never a subject or a version
     #[arg(long)]
     prune: bool,
-    /// Skip the confirmation prompt for deletions and for lowering a replication factor
+    /// Skip the confirmation prompt for deletions, a lower replication factor, and more partitions in a compacted topic
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -176,8 +177,12 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     if removes_replicas {
         confirm::must_be_able_to_ask(options.yes, "lowering a replication factor")?;
     }
-    let must_ask =
-        !options.yes && (removes_replicas || preview.has(|action| action == Action::Delete));
+    let remaps_keys = plan.changes.iter().any(Change::remaps_keys);
+    if remaps_keys {
+        confirm::must_be_able_to_ask(options.yes, REMAPPING)?;
+    }
+    let must_ask = !options.yes
+        && (removes_replicas || remaps_keys || preview.has(|action| action == Action::Delete));
     if must_ask && !confirm::agreed(&preview.table(), "Apply these changes?")? {
         context.out.note("nothing was changed");
         return Ok(Exit::Failed);

@@ -144,6 +144,58 @@ fn topics_get_more_partitions_and_never_fewer() {
 }
 
 #[test]
+fn a_compacted_topic_with_records_gets_partitions_only_after_confirmation() {
+    let broker = Broker::start();
+    let run = |line: &str, input| broker.run_with(&Vec::from_iter(line.split(' ')), input);
+    run("topic create prices -p 1 -c cleanup.policy=compact", "").code(0);
+    run("topic add-partitions prices --to 2", "").code(0);
+    run("produce prices -K,", "tea,3\n").code(0);
+    let file = "topics = [{ name = 'prices', partitions = 4 }]";
+    for (line, input) in [
+        ("topic add-partitions prices --to 3", ""),
+        ("apply -", file),
+    ] {
+        run(line, input).code(2).says("keys of a compacted topic");
+    }
+    let added = run("topic add-partitions prices --to 3 --yes -o json", "");
+    assert_eq!(added.code(0).json()["partitions_before"], 2);
+    let applied = run("apply - --yes", file);
+    assert!(
+        applied.code(0).out.contains("3 -> 4, which remaps"),
+        "{applied:?}"
+    );
+}
+
+#[test]
+fn internal_topics_are_not_created_and_are_deleted_only_on_request() {
+    let broker = Broker::start();
+    let run = |line: &str, input| broker.run_with(&Vec::from_iter(line.split(' ')), input);
+    run("topic create orders", "").code(0);
+    run("group seek g --topic orders --to end --execute", "").code(0);
+    for name in [
+        "__transaction_state",
+        "__share_group_state",
+        "__tree",
+        "__consumer_offsets",
+    ] {
+        run(&format!("topic create {name}"), "")
+            .code(1)
+            .says("is internal");
+        let file = format!("topics = [{{ name = '{name}' }}]");
+        broker
+            .run_with(&["apply", "-"], &file)
+            .code(1)
+            .says("is internal");
+    }
+    run("topic create __consumer_offsets --if-not-exists", "").code(0);
+    let delete = "topic delete orders __consumer_offsets --yes";
+    run(delete, "").code(1).says("nothing was deleted");
+    run("apply - --prune --yes", "topics = [{ name = 'orders' }]").code(0);
+    run("group seek g --export", "").code(0).out("orders,0,0\n");
+    run(&format!("{delete} --allow-internal"), "").code(0);
+}
+
+#[test]
 fn records_are_counted_and_trimmed() {
     let broker = Broker::start();
     broker.run(&["topic", "create", "orders"]).code(0);
@@ -222,7 +274,11 @@ fn records_are_counted_and_trimmed() {
     internal.code(1).says("is internal");
     let offsets = ["topic", "alter", "__consumer_offsets"];
     let internal = broker.run(&[&offsets[..], &["-d", "cleanup.policy"]].concat());
-    internal.code(1).says("cleanup.policy must include compact");
+    internal.code(1).says("could lose records");
+    for setting in ["cleanup.policy=compact,delete", "retention.ms=1s"] {
+        let internal = broker.run(&[&offsets[..], &["-c", setting]].concat());
+        internal.code(1).says("could lose records");
+    }
     let internal = broker.run(&[&offsets[..], &["-c", "segment.bytes=1048576"]].concat());
     internal.code(0);
 }

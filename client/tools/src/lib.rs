@@ -9,7 +9,11 @@ pub mod config;
 pub mod display;
 #[cfg(feature = "display")]
 pub mod inspect;
+#[cfg(feature = "resources")]
+pub mod principal;
 #[cfg(feature = "properties")]
 pub mod properties;
 #[cfg(feature = "resources")]
 pub mod resources;
+#[cfg(feature = "resources")]
+pub mod topics;

@@ -37,6 +37,7 @@ pub mod consumer_protocol;
 pub mod offsets_topic;
 pub mod pem;
 pub mod scram;
+pub mod topic_names;
 pub mod transactions_topic;
 pub mod zookeeper;
 

@@ -99,9 +99,14 @@ async fn check_unreserved(
 }
 
 fn new_topic(services: &Services, topic: CreatableTopic) -> NewTopic {
+    // As in Kafka, the name decides, whoever creates the topic.
+    let spec = services.readable_spec(&topic.name);
+    // With the default of other topics, retention would delete the service's state.
+    let needed = spec.map(|spec| spec.new_topic(&services.settings.snapshot().config).config);
+    let given = topic.configs.into_iter();
+    let given = given.map(|c| (c.name.to_string(), c.value.map(|v| v.to_string())));
     NewTopic {
-        // As in Kafka, the name decides, whoever creates the topic.
-        internal: services.readable_spec(&topic.name).is_some(),
+        internal: spec.is_some(),
         name: topic.name.to_string(),
         partitions: (topic.num_partitions != DEFAULT).then_some(topic.num_partitions),
         replication: (i32::from(topic.replication_factor) != DEFAULT)
@@ -111,11 +116,7 @@ fn new_topic(services: &Services, topic: CreatableTopic) -> NewTopic {
             .into_iter()
             .map(|a| (a.partition_index, a.broker_ids))
             .collect(),
-        config: topic
-            .configs
-            .into_iter()
-            .map(|c| (c.name.to_string(), c.value.map(|v| v.to_string())))
-            .collect(),
+        config: needed.into_iter().flatten().chain(given).collect(),
     }
 }
 

@@ -12,6 +12,7 @@ use logctl_common::failure::{Exit, Failure, Tally};
 use logctl_common::lookup;
 use logctl_common::output::{Shown, Table, count, or_dash};
 use logd_client_core::{Admin, TopicSetting};
+use logd_client_tools::topics::loses_internal_records;
 use serde::Serialize;
 
 use super::create::Problem;
@@ -182,10 +183,15 @@ async fn alter(
     let settings = admin.topic_settings(topic).await?;
     let status = if dry_run { "valid" } else { "changed" };
     let rows = rows(topic, &settings, changes, status)?;
-    if info.internal && rows.iter().any(loses_last_records) {
-        let message =
-            format!("topic {topic:?} is internal: brokers need the last record of each key");
-        return Err(Failure::new(Exit::Failed, message).hint("cleanup.policy must include compact"));
+    let loses =
+        |(name, new): &(&String, &Option<String>)| loses_internal_records(name, new.as_deref());
+    if let Some((name, _)) = changes.iter().find(loses).filter(|_| info.internal) {
+        let message = format!(
+            "topic {topic:?} is internal, and this change of {name} could lose records that the brokers need"
+        );
+        return Err(Failure::new(Exit::Failed, message).hint(
+            "an internal topic keeps cleanup.policy=compact; to save space, lower segment.bytes or min.cleanable.dirty.ratio",
+        ));
     }
     let altered = admin.alter_topic_settings(topic, changes, dry_run).await;
     altered?;
@@ -214,13 +220,6 @@ fn rows(
         })
     };
     changes.iter().map(row).collect()
-}
-
-/// Brokers would accept it for their own topics too, and groups would lose what they have
-/// committed.
-fn loses_last_records(altered: &Altered) -> bool {
-    let policy = altered.new.as_deref().unwrap_or_default();
-    altered.name == "cleanup.policy" && !policy.contains("compact")
 }
 
 fn no_such(name: &str, settings: &[TopicSetting]) -> Failure {

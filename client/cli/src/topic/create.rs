@@ -9,6 +9,7 @@ use logctl_common::failure::{Exit, Failure, Tally};
 use logctl_common::output::{Shown, Table, or_dash};
 use logd_client_core::error::AdminError;
 use logd_client_core::{Admin, ErrorCode, NewTopic};
+use logd_client_tools::topics::check_new_name;
 use serde::Serialize;
 
 #[derive(Debug, Args)]
@@ -102,7 +103,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
                 all.push(created);
             }
             Err(error) => {
-                let failure = super::settings::with_unit_hint(error.into(), &options.config);
+                let failure = super::settings::with_unit_hint(error, &options.config);
                 tally.failed(context.out.fail(&failure));
                 all.push(Created {
                     topic: name.clone(),
@@ -122,7 +123,19 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     Ok(tally.exit())
 }
 
-async fn create(admin: &Admin, name: &str, options: &Options) -> Result<Created, AdminError> {
+async fn create(admin: &Admin, name: &str, options: &Options) -> Result<Created, Failure> {
+    if let Err(why) = check_new_name(name) {
+        let exists = options.if_not_exists
+            && admin
+                .list_topics()
+                .await?
+                .iter()
+                .any(|topic| topic.name == name);
+        return match exists {
+            true => Ok(existing(admin, name).await?),
+            false => Err(Failure::new(Exit::Failed, why)),
+        };
+    }
     let mut topic = NewTopic::new(name).validate_only(options.dry_run);
     if let Some(partitions) = options.partitions {
         topic = topic.partitions(partitions);
@@ -145,9 +158,9 @@ async fn create(admin: &Admin, name: &str, options: &Options) -> Result<Created,
             if options.if_not_exists
                 && error.kafka_code() == Some(ErrorCode::TopicAlreadyExists) =>
         {
-            existing(admin, name).await
+            Ok(existing(admin, name).await?)
         }
-        Err(error) => Err(error),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! `logctl topic delete`.
 //!
 //! Promise: nothing is deleted before the user has seen what it is and said yes, or has given
-//! `--yes`. When one name is not there, nothing is deleted.
+//! `--yes`. When one name is not there, or is an internal topic's, nothing is deleted.
 
 use clap::Args;
 use logctl_common::context::Context;
@@ -21,6 +21,9 @@ pub struct Options {
     /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
+    /// Also delete an internal topic, and with it what the brokers keep there, such as the offsets of all groups
+    #[arg(long)]
+    allow_internal: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -51,6 +54,18 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     let mut topics = Vec::new();
     for name in &options.names {
         topics.push(lookup::topic(&admin, name).await?);
+    }
+    if let Some(topic) = topics
+        .iter()
+        .find(|topic| topic.internal && !options.allow_internal)
+    {
+        let message = format!(
+            "topic {:?} is internal: the brokers would lose the state that they keep there; nothing was deleted",
+            topic.name
+        );
+        return Err(
+            Failure::new(Exit::Failed, message).hint("pass --allow-internal to erase that state")
+        );
     }
     if !options.yes && !confirm::agreed(&stock(&admin, &topics).await, confirm::DELETE)? {
         let kept = topics.into_iter().map(|topic| Deleted {

@@ -1,13 +1,15 @@
 //! `logctl topic add-partitions`.
 //!
 //! Promise: a topic that has as many already is no failure, and none ever loses partitions. Where
-//! keys go from then on is said.
+//! keys go from then on is said, and a compacted topic's keys are remapped only after confirmation.
 
 use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logctl_common::lookup;
 use logctl_common::output::{Shown, Table, count};
+use logctl_common::{confirm, lookup};
+use logd_client_core::Admin;
+use logd_client_tools::topics::{REMAPPING, remaps_compacted_keys};
 use serde::Serialize;
 
 use crate::interrupt::Interruptible;
@@ -27,6 +29,9 @@ pub struct Options {
     /// Validate the request without applying it
     #[arg(long)]
     dry_run: bool,
+    /// Skip the confirmation prompt for a compacted topic that has records
+    #[arg(short, long)]
+    yes: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -56,11 +61,24 @@ impl Shown for Grown {
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
-    let mut interruptible = Interruptible::new();
+    let admin = context.connect().await?.admin();
+    let info = lookup::topic(&admin, &options.name).await?;
+    let now = i32::try_from(info.partitions.len()).unwrap_or(i32::MAX);
+    let total = total(&info.name, now, options.to, options.add)?;
+    // The broker refuses an internal topic, whatever the answer is.
+    let may_ask = total > now && !(options.yes || options.dry_run || info.internal);
+    if may_ask && remaps_compacted_keys(&admin, &info.name, now, false).await {
+        confirm::must_be_able_to_ask(false, REMAPPING)?;
+        let danger = "Most keys will belong to other partitions, where updates and tombstones never replace their old values.\n";
+        if !confirm::agreed(danger, "Add partitions to this compacted topic?")? {
+            context.out.note("nothing was changed");
+            return Ok(Exit::Failed);
+        }
+    }
     let what = format!("partitions of topic {:?}", options.name);
     let look = format!("logctl topic describe {}", options.name);
-    let grown = grow(context, &options);
-    let grown = interruptible.run(&what, &look, grown).await?;
+    let grown = grow(context, &admin, &options, now, total);
+    let grown = Interruptible::new().run(&what, &look, grown).await?;
     context.out.show(&grown)?;
     let keys = "most keys belong to other partitions";
     match grown.status {
@@ -73,20 +91,22 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     Ok(Exit::Done)
 }
 
-async fn grow(context: &Context, options: &Options) -> Result<Grown, Failure> {
-    let admin = context.connect().await?.admin();
-    let info = lookup::topic(&admin, &options.name).await?;
-    let now = i32::try_from(info.partitions.len()).unwrap_or(i32::MAX);
-    let total = total(&info.name, now, options.to, options.add)?;
+async fn grow(
+    context: &Context,
+    admin: &Admin,
+    options: &Options,
+    now: i32,
+    total: i32,
+) -> Result<Grown, Failure> {
     if total > now {
-        let added = admin.add_partitions(&info.name, total, options.dry_run);
+        let added = admin.add_partitions(&options.name, total, options.dry_run);
         added.await?;
         if !options.dry_run {
-            super::leaderless::warn(context, &admin, &info.name, now).await;
+            super::leaderless::warn(context, admin, &options.name, now).await;
         }
     }
     Ok(Grown {
-        topic: info.name,
+        topic: options.name.clone(),
         partitions_before: now,
         partitions: total,
         status: match (total > now, options.dry_run) {

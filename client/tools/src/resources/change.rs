@@ -16,6 +16,8 @@ pub enum Change {
         topic: Declared<String>,
         from: i32,
         to: i32,
+        /// The topic is compacted and has records, so the change needs confirmation.
+        remaps_keys: bool,
     },
     AlterTopicConfig {
         topic: Declared<String>,
@@ -104,12 +106,31 @@ fn transition(key: &str, old: Option<&str>, new: Option<&str>) -> Option<(Action
 }
 
 impl Change {
+    /// Whether it separates the keys of a compacted topic from their records.
+    pub fn remaps_keys(&self) -> bool {
+        matches!(
+            self,
+            Change::AddPartitions {
+                remaps_keys: true,
+                ..
+            }
+        )
+    }
+
     /// One summary per topic, config, user, ACL or limit.
     pub fn summaries(&self) -> Vec<Summary> {
         match self {
             Change::CreateTopic(topic) => vec![new_topic(&topic.value)],
-            Change::AddPartitions { topic, from, to } => {
-                let detail = format!("partitions: {from} -> {to}");
+            Change::AddPartitions {
+                topic,
+                from,
+                to,
+                remaps_keys,
+            } => {
+                let mut detail = format!("partitions: {from} -> {to}");
+                if *remaps_keys {
+                    detail += ", which remaps the keys of a compacted topic";
+                }
                 vec![summary(Action::Update, "topic", &topic.value, detail)]
             }
             Change::AlterTopicConfig { topic, old, new } => new

@@ -10,6 +10,7 @@ use super::change::{Action, Change};
 use super::model::{
     Declared, ExistingTopic, PasswordCheck, Problem, Resources, Snapshot, Topic, User, quota_entity,
 };
+use crate::topics::check_new_name;
 
 /// Brokers add this override to new topics with two replicas, so its absence from the file means nothing.
 const SINGLE_COPY: &str = "logd.single.copy.enable";
@@ -100,9 +101,13 @@ impl Planner<'_> {
         let (line, wanted) = (declared.line, &declared.value);
         let name = &wanted.name;
         let Some(existing) = self.cluster.topics.get(name) else {
-            self.plan
-                .changes
-                .push(Change::CreateTopic(declared.clone()));
+            match check_new_name(name) {
+                Ok(()) => self
+                    .plan
+                    .changes
+                    .push(Change::CreateTopic(declared.clone())),
+                Err(why) => self.problem(line, why),
+            }
             return;
         };
         if existing.internal {
@@ -117,9 +122,12 @@ impl Planner<'_> {
         match wanted.partitions {
             Some(to) if to > from => {
                 let topic = topic();
-                self.plan
-                    .changes
-                    .push(Change::AddPartitions { topic, from, to });
+                self.plan.changes.push(Change::AddPartitions {
+                    topic,
+                    from,
+                    to,
+                    remaps_keys: false,
+                });
             }
             Some(to) if to < from => self.problem(
                 line,

@@ -94,6 +94,9 @@ fn acls(acls: &BTreeSet<Acl>) -> Vec<String> {
 
 fn acl_subject(acl: &Acl) -> String {
     let mut lines = format!("principal = {}\n", quoted(&acl.principal));
+    if crate::principal::without_stray_space(&acl.principal).is_some() {
+        lines += "verbatim_principal = true\n";
+    }
     if acl.host != "*" {
         lines += &format!("host = {}\n", quoted(&acl.host));
     }

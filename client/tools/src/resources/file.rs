@@ -14,6 +14,7 @@ use super::model::{
     Declared, Password, Problem, Resources, Subject, Topic, User, quota_entity, quota_limits,
 };
 use crate::display;
+use crate::principal::without_stray_space;
 
 const SCHEMA_TYPES: [&str; 3] = ["avro", "protobuf", "json"];
 
@@ -75,6 +76,8 @@ struct UserEntry {
 #[serde(deny_unknown_fields, expecting = "a table")]
 struct AclEntry {
     principal: String,
+    #[serde(default)]
+    verbatim_principal: bool,
     permission: Option<String>,
     operations: Vec<String>,
     resource: String,
@@ -313,6 +316,11 @@ fn acls(entry: AclEntry) -> Result<BTreeSet<Acl>, String> {
         principal.starts_with("User:") && principal != "User:",
         format!("invalid principal {principal:?}; write User:NAME"),
     )?;
+    if let Some(meant) = without_stray_space(&principal).filter(|_| !entry.verbatim_principal) {
+        return Err(format!(
+            "principal {principal:?} has a space around its name; write {meant:?}, or set verbatim_principal = true"
+        ));
+    }
     let host = entry.host.unwrap_or_else(|| "*".to_owned());
     require(
         host == "*" || host.parse::<IpAddr>().is_ok() || is_cidr_range(&host),

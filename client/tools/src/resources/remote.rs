@@ -14,6 +14,7 @@ use super::export::{Export, render};
 use super::model::{
     ExistingTopic, Password, PasswordCheck, Problem, Resources, Snapshot, Topic, quota_entity,
 };
+use crate::topics::remaps_compacted_keys;
 
 /// The number of DescribeConfigs requests, or of logins, in flight.
 const CONCURRENCY: usize = 16;
@@ -89,7 +90,13 @@ pub fn plan<'a>(
             check_passwords(admin, file, &mut cluster).await;
         }
         let (mut plan, mut problems) = diff(file, &cluster, mode == Mode::Prune);
+        mark_remapped_keys(admin, file, &mut plan).await;
         if mode == Mode::FirstStart {
+            for change in plan.changes.extract_if(.., |change| change.remaps_keys()) {
+                let summaries = change.summaries().into_iter();
+                plan.warnings
+                    .extend(summaries.map(|summary| summary.to_string()));
+            }
             plan.warnings
                 .extend(problems.drain(..).map(|problem| problem.to_string()));
         }
@@ -144,6 +151,28 @@ pub fn execute<'a>(admin: &'a Admin, change: &'a Change) -> BoxFuture<'a, Result
             Change::SetQuota { new, .. } => admin.replace_quota(new).await,
         }
     })
+}
+
+async fn mark_remapped_keys(admin: &Admin, file: &Resources, plan: &mut Plan) {
+    for change in &mut plan.changes {
+        if let Change::AddPartitions {
+            topic,
+            from,
+            remaps_keys,
+            ..
+        } = change
+        {
+            let declared = file
+                .topics
+                .iter()
+                .flatten()
+                .find(|one| one.value.name == topic.value);
+            let policy = declared.and_then(|declared| declared.value.config.get("cleanup.policy"));
+            let becomes_compacted = policy.is_some_and(|policy| policy.contains("compact"));
+            *remaps_keys =
+                remaps_compacted_keys(admin, &topic.value, *from, becomes_compacted).await;
+        }
+    }
 }
 
 /// Returns the broker's objection to a change of a topic.

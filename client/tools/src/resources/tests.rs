@@ -155,13 +155,14 @@ fn nothing_is_deleted_without_prune_and_spelling_is_no_difference() {
 #[test]
 fn impossible_changes_are_problems() {
     let file = "topics = [{ name = 'orders', partitions = 1, replication_factor = 3 },
-        { name = 'state' }]
+        { name = 'state' }, { name = '__transaction_state' }]
         users = [{ name = 'eve' }, { name = 'ann' }]";
     let problems = planned(file, &cluster(), false);
     let expected = [
         "line 1: topic \"orders\" has 2 partitions",
         "line 1: topic \"orders\" has replication factor 2; run `logctl topic alter",
         "line 2: topic \"state\" is internal",
+        "line 2: topic \"__transaction_state\" is internal",
         "line 3: user \"eve\" does not exist",
     ];
     assert_eq!(problems.len(), expected.len(), "{problems:?}");
@@ -269,4 +270,20 @@ fn an_export_says_what_it_lacks_and_what_cannot_be_applied() {
     let comments = "# not exported: a limit\n# cannot be applied: invalid principal \"Group:ops\"";
     assert!(export.toml.starts_with(comments), "{}", export.toml);
     assert_eq!(export.warnings.len(), 2);
+}
+
+#[test]
+fn a_space_around_a_principals_name_must_be_meant() {
+    let acl = "[[acls]]\nprincipal = 'User: ann'\nresource = 'cluster'\noperations = ['all']\n";
+    let problems = parsed(acl).unwrap_err();
+    assert!(
+        problems[0].message.contains("write \"User:ann\""),
+        "{problems:?}"
+    );
+    let meant = parsed(format!("{acl}verbatim_principal = true")).unwrap();
+    let cluster = Snapshot {
+        acls: meant.acls.clone(),
+        ..Snapshot::default()
+    };
+    assert_eq!(parsed(render(&cluster).toml).unwrap().acls, meant.acls);
 }
