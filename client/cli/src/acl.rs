@@ -8,6 +8,7 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, count};
 use logd_client_core::{Acl, Operation, ResourceKind};
+use logd_client_tools::principal::without_stray_space;
 use serde::Serialize;
 
 use crate::object::location;
@@ -18,14 +19,26 @@ pub enum Action {
     Allow(What),
     /// Add deny ACLs for a principal; a deny overrides any allow
     Deny(What),
-    /// List ACLs
+    /// List ACLs, including the prefixed and wildcard ACLs that cover a given name
     #[command(visible_alias = "ls")]
-    List(Filter),
+    List {
+        #[command(flatten)]
+        filter: Filter,
+        /// Match resource names exactly as they are printed: `orders.eu` then does not select `orders*` or `*`
+        #[arg(long)]
+        exact: bool,
+    },
     /// Delete all ACLs that match the filters
     #[command(visible_alias = "rm")]
     Delete {
         #[command(flatten)]
         filter: Filter,
+        /// Also delete the prefixed and wildcard ACLs that cover a name, although they apply to other resources too
+        #[arg(long)]
+        covering: bool,
+        /// Match resource names exactly as `acl list` prints them, which is the default
+        #[arg(long, conflicts_with = "covering")]
+        exact: bool,
         /// Skip the confirmation prompt
         #[arg(short, long)]
         yes: bool,
@@ -37,6 +50,9 @@ pub enum Action {
 pub struct What {
     /// Principal: `User:ann` (SASL), `User:CN=ann` (mTLS) or `User:*` (all users)
     principal: String,
+    /// Accept a principal whose name begins or ends with a space
+    #[arg(long)]
+    verbatim_principal: bool,
     /// Topic to produce to (Write). In every resource name, `orders*` is a prefix and `*` is a wildcard
     #[arg(long, value_name = "TOPIC")]
     produce: Vec<String>,
@@ -87,30 +103,27 @@ pub struct Filter {
     /// Only ACLs of this principal
     #[arg(long, value_name = "PRINCIPAL")]
     principal: Option<String>,
-    /// Only ACLs that apply to this topic, including prefixed and wildcard ACLs
+    /// Only ACLs on this topic
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// Only ACLs that apply to this consumer group, including prefixed and wildcard ACLs
+    /// Only ACLs on this consumer group
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
-    /// Only ACLs that apply to this transactional id, including prefixed and wildcard ACLs
+    /// Only ACLs on this transactional id
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
-    /// Only ACLs that apply to this node of the ZooKeeper tree or to all its children, including those of its ancestors
+    /// Only ACLs on this node of the ZooKeeper tree or on all its children
     #[arg(long, value_name = "PATH", value_parser = Subtree::parse)]
     tree: Option<Subtree>,
-    /// Only ACLs that apply to this S3 bucket, including prefixed and wildcard ACLs
+    /// Only ACLs on this S3 bucket
     #[arg(long, value_name = "BUCKET", value_parser = bucket_resource)]
     bucket: Option<String>,
-    /// Only ACLs that apply to this subject of the schema registry, including prefixed and wildcard ACLs
+    /// Only ACLs on this subject of the schema registry
     #[arg(long, value_name = "SUBJECT", value_parser = subject_resource)]
     subject: Option<String>,
     /// Only ACLs on the cluster resource
     #[arg(long)]
     on_cluster: bool,
-    /// Match resource names exactly as `acl list` prints them: `orders.eu` then does not select `orders*` or `*`
-    #[arg(long)]
-    exact: bool,
     /// Only ACLs with one of these operations
     #[arg(long, value_delimiter = ',', value_parser = operation())]
     operation: Vec<Operation>,
@@ -227,14 +240,29 @@ impl What {
         only_consumes && !self.subject.is_empty() && self.operation.is_empty()
     }
 
-    fn has_unused_operation(&self) -> bool {
-        let resources = [&self.topic, &self.on_group, &self.on_transactional_id];
-        !self.operation.is_empty()
-            && !self.on_cluster
-            && self.tree.is_empty()
-            && self.bucket.is_empty()
-            && self.subject.is_empty()
-            && resources.iter().all(|names| names.is_empty())
+    /// `deny --consume T --operation all` would deny only Read.
+    fn check_operations_apply(&self) -> Result<(), Failure> {
+        let acls = self.acls(&[]);
+        let is_used = |given: &Operation| acls.iter().any(|acl| acl.operation == *given);
+        match self.operation.iter().all(is_used) {
+            true => Ok(()),
+            false => Err(Failure::usage(
+                "--operation has no effect without --topic, --on-group, --on-transactional-id, --on-cluster, --tree, --bucket or --subject",
+            )),
+        }
+    }
+
+    fn check_principal(&self) -> Result<(), Failure> {
+        let Some(meant) = without_stray_space(&self.principal).filter(|_| !self.verbatim_principal)
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "principal {:?} has a space around its name, so it is not {meant:?}",
+            self.principal
+        );
+        Err(Failure::usage(message)
+            .hint("remove the space, or pass --verbatim-principal if the user's name has it"))
     }
 
     /// `defaults` are the operations of `--bucket` and `--subject` without `--operation`.
@@ -303,8 +331,8 @@ impl What {
 }
 
 impl Filter {
-    fn finds(&self, acl: &Acl) -> bool {
-        self.matches_resource(acl, self.exact)
+    fn finds(&self, acl: &Acl, exact: bool) -> bool {
+        self.matches_resource(acl, exact)
             && self.principal.as_ref().is_none_or(|p| *p == acl.principal)
             && self.host.as_ref().is_none_or(|host| *host == acl.host)
             && self
@@ -409,17 +437,17 @@ impl Shown for Rules {
 pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
     if let Action::Allow(what) | Action::Deny(what) = &action {
         what.check_shorthands(matches!(action, Action::Allow(_)))?;
-        if what.has_unused_operation() {
-            context.out.warn("--operation has no effect without --topic, --on-group, --on-transactional-id, --on-cluster, --tree, --bucket or --subject");
-        }
+        what.check_operations_apply()?;
+        what.check_principal()?;
     }
     match action {
         Action::Allow(what) => {
             if what.lets_consumer_register() {
-                context.out.warn(
-                    "--subject also grants Write, so this consumer can register schemas\n  hint: --read-subject grants only Read; \
-                     `logctl acl delete --principal PRINCIPAL --subject SUBJECT --exact --operation write` removes Write",
+                let failure = Failure::usage(
+                    "--subject also grants Write, so this consumer could register schemas",
                 );
+                return Err(failure
+                    .hint("use --read-subject to grant only Read, or add --operation read,write"));
             }
             add(context, what.acls(&[Operation::Read, Operation::Write])).await
         }
@@ -427,12 +455,18 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
             let acls = what.acls(&[Operation::All]);
             add(context, acls.into_iter().map(Acl::denied).collect()).await
         }
-        Action::List(filter) => {
-            let found = found(context, &filter).await?;
+        Action::List { filter, exact } => {
+            let mut found = context.connect().await?.admin().acls().await?;
+            found.retain(|acl| filter.finds(acl, exact));
             context.out.show(&Rules::of(&found))?;
             Ok(Exit::Done)
         }
-        Action::Delete { filter, yes } => delete(context, &filter, yes).await,
+        Action::Delete {
+            filter,
+            covering,
+            exact,
+            yes,
+        } => delete(context, &filter, exact || !covering, yes).await,
     }
 }
 
@@ -450,26 +484,27 @@ async fn add(context: &Context, acls: Vec<Acl>) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-async fn found(context: &Context, filter: &Filter) -> Result<Vec<Acl>, Failure> {
-    let mut all = context.connect().await?.admin().acls().await?;
-    all.retain(|acl| filter.finds(acl));
-    Ok(all)
-}
-
-async fn delete(context: &Context, filter: &Filter, yes: bool) -> Result<Exit, Failure> {
+async fn delete(
+    context: &Context,
+    filter: &Filter,
+    exact: bool,
+    yes: bool,
+) -> Result<Exit, Failure> {
     confirm::must_be_able_to_ask(yes, "deleting")?;
-    let found = found(context, filter).await?;
+    let mut all = context.connect().await?.admin().acls().await?;
+    all.retain(|acl| filter.finds(acl, false) || filter.finds(acl, true));
+    let (found, covering): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|acl| filter.finds(acl, exact));
+    let kept = (!covering.is_empty()).then(|| {
+        let acls = count(covering.len() as u64, "prefixed or wildcard ACL");
+        format!("the name is still covered by {acls}; --covering also deletes those")
+    });
     if found.is_empty() {
-        return Err(Failure::not_found("there is no such ACL"));
-    }
-    let broader = found
-        .iter()
-        .filter(|acl| !filter.matches_resource(acl, true));
-    if let broader @ 1.. = broader.count() {
-        context.out.warn(&format!(
-            "the filter also selects {} covering other resources; use --exact to select only the name given",
-            count(broader as u64, "prefixed or wildcard ACL")
-        ));
+        let failure = Failure::not_found("there is no such ACL");
+        return Err(match kept {
+            Some(kept) => failure.hint(kept),
+            None => failure,
+        });
     }
     let shown = Rules::of(&found);
     if !yes && !confirm::agreed(&shown.table(), confirm::DELETE)? {
@@ -480,6 +515,9 @@ async fn delete(context: &Context, filter: &Filter, yes: bool) -> Result<Exit, F
     context.out.show(&shown)?;
     let many = count(found.len() as u64, "ACL");
     context.out.note(&format!("deleted {many}"));
+    if let Some(kept) = kept {
+        context.out.note(&kept);
+    }
     Ok(Exit::Done)
 }
 
@@ -537,7 +575,7 @@ mod tests {
                 "subject:orders*".into()
             )]
         );
-        for (line, warns) in [
+        for (line, registers) in [
             ("--consume t --subject s", true),
             ("--consume t --read-subject s", false),
             ("--consume t --subject s --operation read", false),
@@ -545,7 +583,7 @@ mod tests {
         ] {
             assert_eq!(
                 parse(&format!("User:a {line}")).lets_consumer_register(),
-                warns,
+                registers,
                 "{line}"
             );
         }
@@ -578,9 +616,8 @@ mod tests {
 
     #[test]
     fn a_tree_filter_finds_the_acls_that_the_broker_applies() {
-        let filter = |exact| Filter {
+        let filter = Filter {
             tree: Subtree::parse("/a/b").ok(),
-            exact,
             ..Filter::default()
         };
         let allow = |name| Acl::allow("User:a", Operation::Read, ResourceKind::Topic, name);
@@ -594,7 +631,7 @@ mod tests {
             (allow("tree:/a/bc"), false, false),
             (allow("tree:/a/b/c"), false, false),
         ] {
-            let found = (filter(false).finds(&acl), filter(true).finds(&acl));
+            let found = (filter.finds(&acl, false), filter.finds(&acl, true));
             assert_eq!(found, (applies, exact), "{acl:?}");
         }
     }
@@ -606,9 +643,9 @@ mod tests {
             ..Filter::default()
         };
         let acl = |kind, name| Acl::allow("User:a", Operation::Read, kind, name);
-        assert!(filter("orders").finds(&acl(ResourceKind::Topic, "or*")));
-        assert!(filter("orders").finds(&acl(ResourceKind::Topic, "*")));
-        assert!(!filter("orders").finds(&acl(ResourceKind::Topic, "order")));
-        assert!(!filter("orders").finds(&acl(ResourceKind::Group, "orders")));
+        assert!(filter("orders").finds(&acl(ResourceKind::Topic, "or*"), false));
+        assert!(filter("orders").finds(&acl(ResourceKind::Topic, "*"), false));
+        assert!(!filter("orders").finds(&acl(ResourceKind::Topic, "order"), false));
+        assert!(!filter("orders").finds(&acl(ResourceKind::Group, "orders"), false));
     }
 }

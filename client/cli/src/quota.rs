@@ -12,7 +12,7 @@ use serde::Serialize;
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Set per-broker quotas; a limit that is not given is removed unless --merge is used
+    /// Set per-broker quotas; limits that are not given stay as they are
     #[command(
         override_usage = "logctl quota set [OPTIONS] <--of-user <USER>|--of-client <ID>>\n       \
         logctl quota set [OPTIONS] --of-ip <ADDRESS> --connection-rate <RATE>"
@@ -22,8 +22,11 @@ pub enum Action {
         whose: Whose,
         #[command(flatten)]
         limits: LimitFlags,
-        /// Keep the existing limits that this command does not set, instead of removing them
+        /// Remove the existing limits that this command does not set
         #[arg(long)]
+        replace: bool,
+        /// Keep them, which is the default
+        #[arg(long, conflicts_with = "replace")]
         merge: bool,
     },
     /// List quotas
@@ -163,6 +166,7 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
         Action::Set {
             whose,
             limits,
+            replace,
             merge,
         } => {
             let mut quota = whose.without_limits();
@@ -171,7 +175,7 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
             quota.request_percentage = limits.request_percentage;
             quota.mutation_rate = limits.mutation_rate;
             quota.connection_rate = limits.connection_rate;
-            set(context, &admin, quota, merge).await?;
+            set(context, &admin, quota, merge || !replace).await?;
         }
         Action::Delete { whose } => {
             let none = whose.without_limits();
@@ -214,9 +218,9 @@ async fn set(
     }
     for ((flag, old), (_, new)) in by_flag(&old).into_iter().zip(by_flag(&quota)) {
         if let (Some(old), None) = (old, new) {
-            context.out.warn(&format!(
-                "removed the {flag} limit of {old}; use --merge to keep a limit that the command does not set"
-            ));
+            context
+                .out
+                .note(&format!("removed the {flag} limit of {old}"));
         }
     }
     context.out.show_json(&Limits::from(quota))

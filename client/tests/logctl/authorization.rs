@@ -124,23 +124,45 @@ fn a_transactional_producer_can_be_authorized() {
 }
 
 #[test]
-fn a_single_acl_can_be_deleted_and_broader_matches_warn() {
+fn acls_that_only_cover_a_name_are_deleted_only_on_request() {
     let broker = SecuredBroker::start();
     let allow = broker.admin("acl allow User:ann --consume orders*");
-    let delete = "acl delete --principal User:ann --topic orders.secret -y";
+    let delete = "acl delete --topic orders.secret -y";
     for narrower in [
+        "--principal User:ann",
         "--exact",
-        "--permission deny",
-        "--operation all",
-        "--host 127.0.0.1",
+        "--covering --permission deny",
+        "--covering --operation all",
+        "--covering --host 127.0.0.1",
     ] {
         let deny = broker
             .admin("acl deny User:ann --operation all --topic orders.secret --host 127.0.0.1");
         assert_eq!(broker.admin(&format!("{delete} {narrower}")), deny);
         assert_eq!(broker.admin("acl list"), allow);
     }
-    broker.run(ADMIN, delete).code(0).says("use --exact");
+    broker.run(ADMIN, delete).code(3).says("--covering");
+    assert_eq!(broker.admin(&format!("{delete} --covering")), allow);
     assert_eq!(broker.admin("acl list"), json!([]));
+}
+
+#[test]
+fn an_acl_that_does_something_else_than_it_seems_is_refused() {
+    let broker = SecuredBroker::start();
+    for (line, remedy) in [
+        ("allow User:\u{a0}ann --consume t", "--verbatim-principal"),
+        ("allow User:ann --consume t --subject s", "--read-subject"),
+        (
+            "deny User:ann --consume t --operation all",
+            "without --topic",
+        ),
+    ] {
+        broker
+            .run(ADMIN, &format!("acl {line}"))
+            .code(2)
+            .says(remedy);
+    }
+    assert_eq!(broker.admin("acl list"), json!([]));
+    broker.admin("acl allow User:\u{a0}ann --consume t --verbatim-principal");
 }
 
 #[test]
@@ -192,13 +214,13 @@ fn tree_acls_and_security_reports_cover_the_zookeeper_port() {
 }
 
 #[test]
-fn quota_set_warns_about_a_removed_limit_and_merge_keeps_it() {
+fn quota_set_removes_other_limits_only_on_request() {
     let broker = SecuredBroker::start();
     broker.admin("quota set --of-user ann --consume 2000");
-    let merged = broker.admin("quota set --of-user ann --produce 1000 --merge");
+    let merged = broker.admin("quota set --of-user ann --produce 1000");
     assert_eq!(merged["consume_bytes_per_second"], 2000);
     assert_eq!(broker.admin("quota list"), json!([merged]));
-    let replaced = broker.run(ADMIN, "quota set --of-user ann --produce 3000");
+    let replaced = broker.run(ADMIN, "quota set --of-user ann --produce 3000 --replace");
     replaced.code(0).says("removed the --consume limit of 2000");
     assert_eq!(broker.admin("quota list"), json!([replaced.json()]));
     assert_eq!(broker.admin("quota delete --of-user ann")["user"], "ann");
@@ -226,7 +248,10 @@ fn quotas_on_requests_mutations_and_connections_are_set_listed_and_enforced() {
     broker.admin("topic create first");
     let refused = broker.run(ADMIN, "topic create second --timeout 10s");
     refused.code(1).says("controller_mutation_rate");
-    let replaced = broker.run(ADMIN, "quota set --of-user CN=admin --produce 1000");
+    let replaced = broker.run(
+        ADMIN,
+        "quota set --of-user CN=admin --produce 1000 --replace",
+    );
     replaced.code(0).says("removed the --mutation-rate limit");
     broker.admin("topic create second");
     broker.admin("quota delete --of-ip 127.0.0.9");

@@ -39,7 +39,7 @@ fn a_secured_registry_takes_the_kafka_login_checks_acls_and_survives_a_broker() 
     admin(allow).code(0);
     Ended::showing("string", || ann("schema show orders-value"));
     ann("schema register payments-value a.avsc").code(1);
-    admin("acl allow User:ann --subject pay* --consume *").code(0);
+    admin("acl allow User:ann --subject pay* --operation read,write --consume *").code(0);
     Ended::showing("payments-value", || {
         ann("schema register payments-value a.avsc")
     });
