@@ -65,6 +65,10 @@ fn an_import_is_planned_first_and_replaces_users_only_on_request() {
         .code(0);
     let input = listed("new", "imported", 4_096) + &listed("old", "imported", 4_096);
 
+    let garbled = listed("ren?", "imported", 4_096);
+    let refused = broker.run_with(&["user", "import", "-", "--execute"], &garbled);
+    refused.code(1).says("LC_ALL");
+    assert_eq!(import(&garbled, &["--verbatim-names"], 0), ["create"]);
     assert_eq!(import(&input, &["--overwrite"], 0), ["create", "overwrite"]);
     assert_eq!(import(&input, &["--execute"], 0), ["create", "skip"]);
     assert!(

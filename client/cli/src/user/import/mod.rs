@@ -31,6 +31,9 @@ pub struct Import {
     /// Replace all credentials of users that exist already, instead of skipping them
     #[arg(long)]
     overwrite: bool,
+    /// Accept names with `?`, which Kafka's tools print for characters that their locale lacks
+    #[arg(long)]
+    verbatim_names: bool,
     /// Import the users instead of only printing the plan
     #[arg(long)]
     execute: bool,
@@ -119,6 +122,7 @@ pub async fn run(context: &Context, import: Import) -> Result<Exit, Failure> {
     let Import {
         files,
         overwrite,
+        verbatim_names,
         execute,
         rpc,
     } = import;
@@ -127,11 +131,16 @@ pub async fn run(context: &Context, import: Import) -> Result<Exit, Failure> {
         out.note(extent);
     }
     let users = source.into_users();
-    if users
-        .iter()
-        .any(|user| user.name.contains(['?', char::REPLACEMENT_CHARACTER]))
-    {
-        out.warn("some names may have lost characters outside ASCII: run Kafka's tool with LC_ALL=C.UTF-8");
+    let is_garbled =
+        |user: &&api::ImportedUser| user.name.contains(['?', char::REPLACEMENT_CHARACTER]);
+    if let Some(user) = users.iter().find(is_garbled).filter(|_| !verbatim_names) {
+        let message = format!(
+            "the name {:?} may have lost characters outside ASCII; nothing was changed",
+            user.name
+        );
+        return Err(Failure::new(Exit::Failed, message).hint(
+            "run Kafka's tool with LC_ALL=C.UTF-8, or pass --verbatim-names if the name is right",
+        ));
     }
     let (mut operator, mut results) = (Operator::new(context, rpc), Vec::new());
     for chunk in users.chunks(USERS_PER_REQUEST) {
