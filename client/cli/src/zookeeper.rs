@@ -43,6 +43,10 @@ impl Options {
         )
     }
 
+    pub fn has_digest(&self) -> bool {
+        self.digest_file.is_some()
+    }
+
     pub async fn connect(&self, context: &Context) -> Result<Session, Failure> {
         Ok(self.session(context).await?.connect().await?)
     }

@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::path::Path;
 
 use logd_client::coordination::{CreateMode, NewNode, NodeAcl, Session};
 use serde_json::{Value, json};
 
 use crate::broker::Broker;
+use crate::ended::Ended;
 use crate::locks::{LISTEN, Running};
 
 fn address(broker: &Broker) -> String {
@@ -125,6 +127,62 @@ fn watch_prints_each_change_below_a_path() {
     watch.end().code(0);
 }
 
+/// `state` is where the copy keeps its identity.
+fn run_copy(destination: &Broker, state: &Path, line: &[&str]) -> Ended {
+    let line = [&["tree", "copy"], line].concat();
+    let child = destination
+        .command(&line)
+        .env("XDG_STATE_HOME", state)
+        .spawn();
+    Ended::of(child.expect("logctl runs"), &line)
+}
+
+#[test]
+fn a_failed_copy_opens_no_node_and_can_be_completed() {
+    let (source, destination) = (Broker::with(&[LISTEN]), Broker::with(&[LISTEN]));
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let connect = |user| {
+        let builder = Session::builder([address(&source)]).digest("app", "secret");
+        runtime
+            .block_on(builder.digest(user, "secret").connect())
+            .expect("a session")
+    };
+    let (app, both) = (connect("app"), connect("other"));
+    let private = || vec![NodeAcl::new("auth", "", NodeAcl::ALL)];
+    let parent = NewNode::new("/app").data("password").acl(private());
+    runtime.block_on(app.create(parent)).expect("a node");
+    runtime
+        .block_on(both.create(NewNode::new("/app/other").acl(private())))
+        .expect("a node");
+    let mut others = runtime.block_on(both.acl("/app/other")).expect("an ACL");
+    others.retain(|entry| entry.id.starts_with("other:"));
+    runtime
+        .block_on(both.set_acl("/app/other", others, None))
+        .expect("an ACL");
+
+    let directory = tempfile::tempdir().expect("a directory");
+    let digest = directory.path().join("digest");
+    fs::write(&digest, "app:secret\n").expect("a file");
+    let digest = digest.to_str().expect("UTF-8");
+    let subtree = format!("{}/app", address(&source));
+    let line = [&*subtree, "-y", "--source-digest-file", digest];
+    let copy = || run_copy(&destination, directory.path(), &line);
+    copy().code(1).says("/app/other");
+    destination.run(&["tree", "get", "/app"]).code(1);
+    let listed = destination.run(&["tree", "ls", "-r"]);
+    listed.code(1).says("may lack descendants");
+
+    runtime
+        .block_on(both.set_acl("/app/other", vec![NodeAcl::open()], None))
+        .expect("an ACL");
+    copy().code(0);
+    destination.run(&["tree", "get", "/app"]).code(1);
+    destination
+        .run(&["tree", "get", "/app", "--digest-file", digest])
+        .code(0)
+        .out("password");
+}
+
 #[test]
 fn copy_keeps_data_acls_and_sequence_order_and_can_be_repeated() {
     let (source, destination) = (Broker::with(&[LISTEN]), Broker::with(&[LISTEN]));
@@ -169,8 +227,12 @@ fn copy_keeps_data_acls_and_sequence_order_and_can_be_repeated() {
     fs::write(&digest, "ann:secret\n").expect("a file");
     let digest = digest.to_str().expect("UTF-8");
     let source_address = address(&source);
+    let copy_to = |broker, line: &[&str]| run_copy(broker, directory.path(), line);
     let copy = |more: &[&str]| {
-        destination.run(&[&["tree", "copy", &source_address, "-o", "json"], more].concat())
+        copy_to(
+            &destination,
+            &[&[&*source_address, "-o", "json"], more].concat(),
+        )
     };
     let counts = |summary: Value| {
         ["created", "updated", "skipped", "failed"].map(|key| summary[key].clone())
@@ -215,6 +277,26 @@ fn copy_keeps_data_acls_and_sequence_order_and_can_be_repeated() {
         [0, 0, 1, 0]
     );
 
+    let paths = |broker: &Broker, root| {
+        let line = [
+            "tree",
+            "ls",
+            "-r",
+            root,
+            "-o",
+            "json",
+            "--digest-file",
+            digest,
+        ];
+        let listing = broker.run(&line).code(0).json();
+        Vec::from_iter(
+            listing
+                .as_array()
+                .expect("rows")
+                .iter()
+                .map(|row| row["path"].clone()),
+        )
+    };
     let mut expected = paths(&source, "/");
     expected.retain(|path| path != "/app/alive");
     assert_eq!(paths(&destination, "/"), expected);
@@ -228,13 +310,13 @@ fn copy_keeps_data_acls_and_sequence_order_and_can_be_repeated() {
     assert_eq!(create(&to, item()), "/app/queue/item-0000000007");
 
     let subtree = format!("{source_address}/app/queue");
-    source
-        .run(&["tree", "copy", &subtree, "/app", "-y"])
+    copy_to(&destination, &[&subtree, "/", "-y"])
+        .code(1)
+        .says("--skip-root-data");
+    copy_to(&source, &[&subtree, "/app", "-y"])
         .code(2)
         .says("overlap");
-    destination
-        .run(&["tree", "copy", &subtree, "/moved/here"])
-        .code(0);
+    copy_to(&destination, &[&subtree, "/moved/here"]).code(0);
     assert_eq!(
         paths(&destination, "/moved"),
         ["/moved/here", "/moved/here/item-0000000005"]

@@ -48,6 +48,9 @@ pub struct Options {
     /// Like --digest-file, for the source; without --source-tls the password is sent in plaintext
     #[arg(long, value_name = "FILE")]
     source_digest_file: Option<PathBuf>,
+    /// Copy to / although the source's own node has data, which the root does not get
+    #[arg(long)]
+    skip_root_data: bool,
     /// Skip the confirmation prompt for a destination that has contents or an ACL
     #[arg(short, long)]
     yes: bool,
@@ -172,11 +175,10 @@ pub async fn run(
         to,
         temporary_acls: Cell::new(0),
     };
-    let result = copier.run(context, options.yes).await;
+    let result = copier.run(context, &options).await;
     if let nodes @ 1.. = copier.temporary_acls.get() {
         context.out.warn(&format!(
-            "the ACL of {} still grants everything to logctl's identity, or to everyone if it has none; repeat the copy \
-             until it succeeds",
+            "the ACL of {} still grants everything to logctl's identity; repeat the copy until it succeeds",
             count(nodes, "node")
         ));
     }
@@ -207,7 +209,7 @@ struct Copier<'a> {
 }
 
 impl Copier<'_> {
-    async fn run(&self, context: &Context, yes: bool) -> Result<Exit, Failure> {
+    async fn run(&self, context: &Context, options: &Options) -> Result<Exit, Failure> {
         let (from, to) = (self.from, self.to);
         let root = self
             .source
@@ -222,12 +224,14 @@ impl Copier<'_> {
                 "{from} and {to} overlap in the same tree"
             )));
         }
-        if to == "/" && root.data_length > 0 {
-            context.out.warn(&format!(
-                "the data of {from} is not copied to the root node"
-            ));
+        if to == "/" && root.data_length > 0 && !options.skip_root_data {
+            let message = format!(
+                "{from} has data, which a copy cannot give to the root node; nothing was copied"
+            );
+            return Err(Failure::new(Exit::Failed, message)
+                .hint("copy to another path, or pass --skip-root-data"));
         }
-        if !yes && self.is_occupied().await? {
+        if !options.yes && self.is_occupied().await? {
             confirm::must_be_able_to_ask(
                 false,
                 "copying to a destination that has contents or an ACL",
@@ -376,7 +380,7 @@ impl Copier<'_> {
                 };
                 let create = |acl| self.destination.create(new.clone().acl(acl));
                 if is_parent && !is_open {
-                    with_own_access(&acl, create).await?;
+                    create(with_own_access(&acl)).await?;
                     defer_acl();
                 } else {
                     create(acl.clone()).await?;
@@ -394,7 +398,7 @@ impl Copier<'_> {
                 // The ACL comes first, so that the old one never exposes the new data.
                 let set_acl = |acl| self.destination.set_acl(&path, acl, None);
                 if acl_differs && !is_open && (is_parent || data_differs) {
-                    with_own_access(&acl, set_acl).await?;
+                    set_acl(with_own_access(&acl)).await?;
                     defer_acl();
                 } else if acl_differs {
                     set_acl(acl.clone()).await?;
@@ -462,17 +466,9 @@ impl Copier<'_> {
     }
 }
 
-/// Calls `write` with the ACL plus all permissions for this session's identities. A session without an identity was
-/// able to read the source anonymously, and has to grant them to everyone.
-async fn with_own_access<T, F: Future<Output = Result<T, Error>>>(
-    acl: &[NodeAcl],
-    write: impl Fn(Vec<NodeAcl>) -> F,
-) -> Result<T, Error> {
-    let plus = |entry| [acl, &[entry]].concat();
-    match write(plus(NodeAcl::new("auth", "", NodeAcl::ALL))).await {
-        Err(error) if error.kind() == ErrorKind::InvalidAcl => write(plus(NodeAcl::open())).await,
-        result => result,
-    }
+/// The ACL plus all permissions for this session's identities. A server refuses it if there is none.
+fn with_own_access(acl: &[NodeAcl]) -> Vec<NodeAcl> {
+    [acl, &[NodeAcl::new("auth", "", NodeAcl::ALL)]].concat()
 }
 
 #[cfg(test)]

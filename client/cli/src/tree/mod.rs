@@ -2,6 +2,7 @@
 
 mod change;
 mod copy;
+mod identity;
 mod read;
 mod walk;
 
@@ -64,7 +65,10 @@ pub async fn run(
         Action::Copy(options) => options.limit.bytes(),
         _ => REQUEST_BYTES_MAX,
     };
-    let builder = server.session(context).await?.max_request_bytes(limit);
+    let mut builder = server.session(context).await?.max_request_bytes(limit);
+    if matches!(action, Action::Copy(_)) {
+        builder = identity::add(context, builder, server.has_digest())?;
+    }
     let session = builder.connect().await?;
     let result = match action {
         Action::Ls(options) => read::list(context, &session, options).await,

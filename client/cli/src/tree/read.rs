@@ -137,11 +137,17 @@ pub async fn list(context: &Context, session: &Session, options: List) -> Result
     rows.sort_by(|a, b| a.path.split('/').cmp(b.path.split('/')));
     let unreadable = rows.iter().filter(|row| row.stat.is_none()).count() as u64;
     context.out.show(&Listing(rows))?;
-    if unreadable > 0 {
-        context.out.warn(&format!(
-            "not authorized to read {}",
-            output::count(unreadable, "node")
-        ));
+    let message = format!(
+        "not authorized to read {}",
+        output::count(unreadable, "node")
+    );
+    match unreadable {
+        0 => {}
+        _ if options.recursive => {
+            let message = format!("{message}, so the list may lack descendants");
+            return Err(Failure::new(Exit::Failed, message));
+        }
+        _ => context.out.warn(&message),
     }
     Ok(Exit::Done)
 }
