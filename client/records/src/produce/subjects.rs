@@ -5,6 +5,7 @@
 //! latter, so only a line with the hash of its schema requires an answer from it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use logctl_common::context::Context;
@@ -22,6 +23,10 @@ use crate::schemas::{Part, schema_hash};
 
 /// Binary data can look like a prefix, with another ID in each record.
 const IDS_WITHOUT_HASH_MAX: usize = 1_000;
+
+/// One broker is asked whether it has a registry port, which spares most commands a connection to each. If it takes
+/// longer, all are asked.
+const PORT_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 const OTHER_SCHEMAS: &str = "import the source's schemas with their IDs, or dump and restore with --schema-registry, which \
                              encodes the records again; --accept-other-schemas stores them as they are";
@@ -243,7 +248,10 @@ impl<'a> SubjectCheck<'a> {
         let options = self.options.registry();
         let leader = self.topic.partitions.iter().find_map(|it| it.leader);
         let exists = match leader {
-            Some(leader) if !options.is_given() => has_registry_port(&self.admin, leader).await,
+            Some(leader) if !options.is_given() => {
+                let query = has_registry_port(&self.admin, leader);
+                tokio::time::timeout(PORT_QUERY_TIMEOUT, query).await != Ok(false)
+            }
             _ => true,
         };
         let found = match exists {
