@@ -228,7 +228,7 @@ mod tests {
             "2G",
             "99999999999999999999",
             "1T",
-            "5MB",
+            "5M",
         ] {
             assert!(size(wrong).is_err(), "{wrong:?}");
         }
@@ -243,7 +243,8 @@ mod tests {
             ("retention.bytes=1TiB", "1099511627776"),
             ("retention.ms=-1", "-1"),
             ("max.message.bytes=5MiB", "5242880"),
-            ("max.message.bytes=5MB", "5MB"),
+            ("max.message.bytes=5MB", "5000000"),
+            ("max.message.bytes=5M", "5M"),
             ("cleanup.policy=compact", "compact"),
             ("flush.messages=7d", "7d"),
         ] {

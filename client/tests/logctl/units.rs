@@ -27,11 +27,11 @@ fn times_and_sizes_have_units_and_a_wrong_one_is_refused_with_examples() {
 }
 
 #[test]
-fn topic_sizes_may_be_large_and_a_decimal_unit_gets_a_hint() {
+fn topic_sizes_may_be_large_and_an_ambiguous_unit_gets_a_hint() {
     let broker = Broker::start();
     for verb in ["create", "alter"] {
         let set = |config| broker.run(&["topic", verb, "t", "-c", config]);
-        set("retention.bytes=1GB").code(1).says("such as 1GiB");
+        set("retention.bytes=1G").code(1).says("such as 1GiB");
         set("retention.bytes=50GiB").code(0);
     }
 }

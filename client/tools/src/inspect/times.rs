@@ -28,7 +28,27 @@ pub fn milliseconds(text: &str) -> Result<i64, String> {
 
 /// As [`milliseconds`], at a given moment in a given zone.
 pub fn read(text: &str, now: &Zoned) -> Result<i64, String> {
-    parse(text.trim(), now).map(|at| at.max(0))
+    let text = text.trim();
+    let parsed = match without_utc(text) {
+        Some(text) => parse(text, &now.with_time_zone(TimeZone::UTC)),
+        None => parse(text, now),
+    };
+    parsed.map(|at| at.max(0))
+}
+
+/// What precedes a final `UTC`, with which the console shows every time.
+fn without_utc(text: &str) -> Option<&str> {
+    let (time, zone) = text.split_at_checked(text.len().checked_sub(3)?)?;
+    zone.eq_ignore_ascii_case("utc").then(|| time.trim_end())
+}
+
+/// A span such as `7D` in lower case. An `M` on its own stays and is then refused, because people mean months by it.
+pub(crate) fn lowercase_units(text: &str) -> String {
+    let mut units = text.split(|c: char| !c.is_ascii_alphabetic());
+    match units.any(|unit| unit == "M") {
+        true => text.to_owned(),
+        false => text.to_ascii_lowercase(),
+    }
 }
 
 fn parse(text: &str, now: &Zoned) -> Result<i64, String> {
@@ -93,7 +113,7 @@ fn unix_time(number: i64, now: i64) -> Option<i64> {
 
 /// So long before now, if the text is a span of time.
 fn ago(text: &str, now: &Zoned) -> Result<Option<i64>, String> {
-    let Ok(span) = text.parse::<Span>() else {
+    let Ok(span) = lowercase_units(text).parse::<Span>() else {
         return Ok(None);
     };
     if !span.is_negative() {
@@ -195,6 +215,13 @@ mod tests {
     fn every_way_to_write_a_time() {
         for (text, expected) in [
             ("-1h", "2026-12-17 11:30:00+01:00"),
+            ("-7D", "2026-12-10 12:30:00+01:00"),
+            ("-PT1H", "2026-12-17 11:30:00+01:00"),
+            (
+                "2026-12-17 10:00:05.250 UTC",
+                "2026-12-17 11:00:05.250+01:00",
+            ),
+            ("10:00 utc", "2026-12-17 11:00:00+01:00"),
             ("-10m", "2026-12-17 12:20:00+01:00"),
             ("-1h30m", "2026-12-17 11:00:00+01:00"),
             ("-2 days", "2026-12-15 12:30:00+01:00"),
@@ -239,6 +266,8 @@ mod tests {
             "2026-13-01",
             "25:00",
             "1e3",
+            "UTC",
+            "-1M",
             "-5",
             "42",
             "17.12.26",
