@@ -1,4 +1,4 @@
-// Live updates, search as you type, and copy buttons. Every page also works without them.
+// Live updates, search as you type, copy buttons, and double clicks. Every page also works without them.
 //
 // A page with <main data-live="SECONDS"> fetches its own URL and merges the answer into the document. Forms and elements
 // with data-keep are left alone, and an element with data-pending asks for an early update. Rows should have an id, so
@@ -144,6 +144,16 @@
       // Browsers offer the clipboard only over HTTPS and on localhost.
       getSelection().selectAllChildren(source);
     }
+  });
+
+  // The second half of a double click can reach the next page, and confirm what the user has not seen.
+  document.addEventListener("click", (event) => {
+    if (event.detail > 1 && event.target.closest("button[type=submit], button:not([type])")?.form) event.preventDefault();
+  });
+
+  // A form that the user goes back to is a new submission, even with the same input.
+  addEventListener("pageshow", (event) => {
+    if (event.persisted) for (const id of document.getElementsByName("submission")) id.value += "+";
   });
 
   // On a phone, the navigation scrolls sideways.

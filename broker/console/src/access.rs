@@ -1,10 +1,12 @@
-//! The way of a request to a page: path prefix, host and origin checks, session, body limit, CSRF token.
+//! The way of a request to a page: path prefix, host and origin checks, session, body limit, CSRF token,
+//! repeated submissions.
 
 use crate::backend::Backend;
 use crate::browser::{self, Peer, Settings};
 use crate::login::{LoginContext, field};
 use crate::session::{Fingerprint, random_token};
 use crate::state::ConsoleState;
+use crate::submissions::Submissions;
 use crate::viewer::Viewer;
 use crate::{assets, pages, render};
 use axum::Router;
@@ -35,6 +37,7 @@ pub struct Console {
     settings: Settings,
     /// The CSRF token of the login form and of anonymous viewers.
     sessionless_token: Arc<str>,
+    submissions: Submissions,
     pages: Router,
     assets: Router,
 }
@@ -56,6 +59,7 @@ impl Console {
             state: Arc::new(ConsoleState::new(backend, base, schema_registry)),
             settings,
             sessionless_token: random_token().ok_or_else(no_token)?,
+            submissions: Submissions::default(),
             pages: pages::routes().layer(DefaultBodyLimit::disable()),
             assets: assets::routes(),
         })
@@ -155,14 +159,33 @@ impl Console {
             csrf_token,
             has_session: id.is_some(),
         });
-        let response = call(&self.pages, head, form).await;
-        if is_post {
-            self.state.invalidate_caches();
-        }
+        let response = match is_post {
+            true => self.submit(head, form).await?,
+            false => call(&self.pages, head, form).await,
+        };
         Ok(match account.is_valid() {
             true => response,
             false => login_required,
         })
+    }
+
+    async fn submit(&self, head: Parts, form: Bytes) -> Result<Response, Refusal> {
+        // The form has the session's token, so no two users share a key. A request without an id repeats no other.
+        let key = match field(&form, "submission").is_empty() {
+            true => random_token().map(|token| Fingerprint::of(&*token)),
+            false => Some(Fingerprint::of(
+                [format!("{} ", head.uri).as_bytes(), &form[..]].concat(),
+            )),
+        };
+        let why = "The system provides no random numbers.";
+        let key = key.ok_or(Refusal(StatusCode::SERVICE_UNAVAILABLE, why))?;
+        let (state, pages) = (self.state.clone(), self.pages.clone());
+        let action = Box::pin(async move {
+            let response = call(&pages, head, form).await;
+            state.invalidate_caches();
+            response
+        });
+        Ok(self.submissions.run(&self.state.base, key, action).await)
     }
 
     fn check_browser(&self, head: &Parts, peer: &Peer) -> Result<(), Refusal> {

@@ -19,6 +19,7 @@ mod render;
 mod service;
 mod session;
 mod state;
+mod submissions;
 mod viewer;
 
 pub use access::Console;

@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 
 use minijinja::{Environment, Error, ErrorKind, HtmlEscape, State, Value, escape_formatter};
 
+use crate::session::random_token;
 use crate::{assets, format};
 
 macro_rules! templates {
@@ -106,6 +107,7 @@ pub(super) static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(||
         Value::from_safe_string(HtmlEscape(&text).to_string())
     });
     environment.add_function("asset", asset);
+    environment.add_function("submission_id", submission_id);
     environment
 });
 
@@ -122,6 +124,12 @@ fn asset(state: &State<'_, '_>, name: &str) -> Result<String, Error> {
     let path = assets::path(name).ok_or_else(missing)?;
     let root = state.lookup("root").unwrap_or_default();
     Ok(format!("{root}{path}"))
+}
+
+fn submission_id() -> Result<String, Error> {
+    let why = "the system provides no random numbers";
+    let id = random_token().ok_or_else(|| Error::new(ErrorKind::InvalidOperation, why))?;
+    Ok(id.to_string())
 }
 
 #[cfg(test)]
