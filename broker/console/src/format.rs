@@ -21,6 +21,16 @@ pub(crate) fn number(value: i128) -> String {
     text
 }
 
+/// Undoes [`number`], so that an offset can be copied from a table. Any other text is unchanged.
+pub(crate) fn ungrouped(text: &str) -> String {
+    let plain = text.replace(',', "");
+    let is_grouped = |value| number(value) == text.trim_start_matches('+');
+    match plain.parse().is_ok_and(is_grouped) {
+        true => plain,
+        false => text.to_owned(),
+    }
+}
+
 /// `1 broker`, `2 brokers`.
 pub(crate) fn count(value: usize, noun: &str) -> String {
     let plural = if value == 1 { "" } else { "s" };
@@ -162,6 +172,19 @@ impl Serialize for Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_commas_between_thousands_are_removed() {
+        for (text, expected) in [
+            ("1,234,567", "1234567"),
+            ("+1,000", "+1000"),
+            ("-1,000", "-1000"),
+            ("1,2", "1,2"),
+            ("-1,5h", "-1,5h"),
+        ] {
+            assert_eq!(ungrouped(text), expected);
+        }
+    }
 
     #[test]
     fn thousandths_are_rounded_to_nearest_but_not_to_zero() {

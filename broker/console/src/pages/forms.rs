@@ -1,7 +1,8 @@
-//! A rejected form is shown again with its input and the broker's reason.
+//! A rejected form is shown again with its input, and with the reason at the field that it concerns.
 
 use axum::response::Response;
 use http::StatusCode;
+use logd_client_core::ErrorCode;
 use logd_client_core::error::AdminError;
 
 use super::topics::is_unknown_topic;
@@ -10,23 +11,45 @@ use crate::render::{self, SourceError};
 
 #[derive(Debug)]
 pub(super) struct FormError {
+    /// A server error says that the change may have taken effect, so that the same submission does not run again.
     pub status: StatusCode,
     pub message: String,
+    /// The name of the field to correct.
+    pub field: Option<&'static str>,
 }
 
 impl FormError {
-    pub fn invalid(message: String) -> FormError {
-        let status = StatusCode::BAD_REQUEST;
-        FormError { status, message }
+    pub fn new(status: StatusCode, message: impl Into<String>) -> FormError {
+        FormError {
+            status,
+            message: message.into(),
+            field: None,
+        }
+    }
+
+    pub fn invalid(field: &'static str, message: impl Into<String>) -> FormError {
+        FormError::new(StatusCode::BAD_REQUEST, message).at(field)
+    }
+
+    pub fn at(self, field: &'static str) -> FormError {
+        let field = Some(field);
+        FormError { field, ..self }
+    }
+
+    /// The broker's refusal, at the field that `fields` has for its code.
+    pub fn from_broker(error: AdminError, fields: &[(ErrorCode, &'static str)]) -> FormError {
+        let code = error.kafka_code();
+        let field = fields.iter().find(|(known, _)| Some(*known) == code);
+        FormError {
+            field: field.map(|(_, field)| *field),
+            ..FormError::from(error)
+        }
     }
 
     /// The change would end the viewer's own administration of the cluster.
     pub fn lockout(why: &str) -> FormError {
         let message = format!("{why} Ask another administrator, so that the cluster keeps one.");
-        FormError {
-            status: StatusCode::CONFLICT,
-            message,
-        }
+        FormError::new(StatusCode::CONFLICT, message)
     }
 }
 
@@ -43,17 +66,26 @@ impl From<AdminError> for FormError {
             let message = format!("The broker rejected this: {error}");
             (StatusCode::BAD_REQUEST, message)
         };
-        FormError { status, message }
+        FormError::new(status, message)
     }
 }
 
+/// The macros of the fields find the error in `rejection`.
 pub(super) fn form_page(
     viewer: &Viewer,
     template: &str,
     error: Option<FormError>,
     context: minijinja::Value,
 ) -> Response {
-    let status = error.as_ref().map_or(StatusCode::OK, |error| error.status);
-    let context = minijinja::context! { error => error.map(|error| error.message), ..context };
+    let Some(FormError {
+        status,
+        message,
+        field,
+    }) = error
+    else {
+        return render::page(viewer, template, context);
+    };
+    let rejection = minijinja::context! { field, message => message.as_str() };
+    let context = minijinja::context! { error => message, rejection, ..context };
     render::page_with_status(viewer, status, template, context)
 }

@@ -15,11 +15,16 @@ use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
 use http::StatusCode;
+use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_client_core::error::AdminError;
-use logd_client_core::{ErrorCode, PartitionInfo, TopicInfo};
+use logd_client_core::{ErrorCode, Operation, PartitionInfo, ResourceKind, TopicInfo};
+use logd_client_tools::display::config_value;
+use logd_client_tools::inspect::partitioners;
 use logd_proto::rpc::internal::admin::PartitionName;
+use logd_proto::topic_names::is_internal_topic;
 use serde::Serialize;
 
+use super::forms::FormError;
 use super::{health_without_controller, may_describe_cluster, mirrors};
 use crate::Viewer;
 use crate::format::Command;
@@ -69,6 +74,57 @@ pub(super) fn is_unknown_topic(error: &AdminError) -> bool {
         error.kafka_code(),
         Some(UnknownTopicOrPartition | InvalidTopic)
     )
+}
+
+/// Refuses a topic in which the brokers keep their own state, whether it exists yet or not.
+fn check_not_internal(viewer: &Viewer, topic: &str) -> Result<(), FormError> {
+    if is_internal_topic(topic) || (topic == SCHEMAS_TOPIC && viewer.local_registry().is_some()) {
+        let why = format!(
+            "The brokers keep their own state in {topic}, so the console does not create, change or delete this topic."
+        );
+        return Err(FormError::new(StatusCode::FORBIDDEN, why));
+    }
+    Ok(())
+}
+
+/// The page that replaces a form about an internal topic.
+fn refuse_internal(viewer: &Viewer, topic: &str) -> Option<Response> {
+    let refusal = check_not_internal(viewer, topic).err()?;
+    Some(render::message(
+        viewer,
+        refusal.status,
+        "Internal topic",
+        &refusal.message,
+    ))
+}
+
+/// Whether to offer a change of the topic.
+fn may_change(viewer: &Viewer, operation: Operation, topic: &str) -> bool {
+    check_not_internal(viewer, topic).is_ok()
+        && viewer.permits(operation, ResourceKind::Topic, topic)
+}
+
+/// Whether a key's records replace its earlier ones. `None` if the viewer may not know.
+pub(super) async fn is_compacted(viewer: &Viewer, topic: &str) -> Result<Option<bool>, AdminError> {
+    if !viewer.permits(Operation::DescribeConfigs, ResourceKind::Topic, topic) {
+        return Ok(None);
+    }
+    let settings = viewer.client().admin().topic_settings(topic).await?;
+    Ok(Some(partitioners::is_compacted(&settings)))
+}
+
+/// A config's value as brokers take it. Their own refusal would say that no unit is allowed.
+fn parse_config_value(name: &str, text: &str) -> Result<String, String> {
+    let value = config_value(name, text);
+    let expected = match name.rsplit('.').next() {
+        _ if value.parse::<i64>().is_ok() => return Ok(value),
+        Some("ms") => {
+            "a number of milliseconds, or a duration such as 30m, 12h or 7d. Write months and years as days"
+        }
+        Some("bytes") => "a number of bytes, or a size such as 512MiB, 10GiB or 10GB",
+        _ => return Ok(value),
+    };
+    Err(format!("{name} cannot be “{text}”. Enter {expected}."))
 }
 
 fn not_found(viewer: &Viewer, topic: &str) -> Response {

@@ -118,6 +118,11 @@ impl Notices {
         self.add("warn", text.into());
     }
 
+    /// Says what the page leaves out on purpose.
+    pub(crate) fn info(&self, text: impl Into<String>) {
+        self.add("info", text.into());
+    }
+
     /// Confirms an action.
     pub(crate) fn success(&self, text: impl Into<String>) {
         self.add("ok", text.into());

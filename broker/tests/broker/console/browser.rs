@@ -21,9 +21,14 @@ impl Page {
     }
 
     pub fn csrf_token(&self) -> &str {
-        let field = self.body.split_once("name=\"csrf\" value=\"");
+        self.after("name=\"csrf\" value=\"")
+    }
+
+    /// The text between `prefix` and the next quotation mark.
+    pub fn after(&self, prefix: &str) -> &str {
+        let field = self.body.split_once(prefix);
         let value = field.and_then(|(_, rest)| rest.split_once('"'));
-        value.unwrap_or_else(|| panic!("no form in {self:?}")).0
+        value.unwrap_or_else(|| panic!("no {prefix} in {self:?}")).0
     }
 }
 
@@ -74,6 +79,11 @@ impl Browser {
     pub async fn csrf_token(&self, path: &str) -> String {
         let page = until_seen("a form", || self.get(path), |page| page.status != 503).await;
         page.csrf_token().to_owned()
+    }
+
+    /// Reloads a page until it has the text.
+    pub async fn until_shown(&self, path: &str, text: &str) -> Page {
+        until_seen(text, || self.get(path), |page| page.body.contains(text)).await
     }
 
     /// The same browser after a login.

@@ -171,7 +171,9 @@ async fn adding_partitions_and_deleting_a_group_need_the_token_and_an_acl() {
     let ann = Browser::of(broker.admin).await.log_in(ANN).await;
     let add = "/console/topics/orders/add-partitions";
     let delete = "/console/groups/delete?id=absent";
-    let form = format!("csrf={}&total=2", ann.csrf_token(delete).await);
+    // Without DescribeConfigs, the topic may be compacted.
+    let fields = "total=2&remap_keys=true";
+    let form = format!("csrf={}&{fields}", ann.csrf_token(delete).await);
     for (path, operation, kind, name) in [
         (add, Operation::Alter, ResourceKind::Topic, "orders"),
         (delete, Operation::Delete, ResourceKind::Group, "absent"),

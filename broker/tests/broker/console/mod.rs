@@ -2,6 +2,8 @@
 
 mod browser;
 mod exposure;
+mod forms;
+mod live_tail;
 mod logins;
 #[cfg(feature = "mirror")]
 mod mirrors;

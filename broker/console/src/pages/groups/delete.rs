@@ -28,10 +28,10 @@ pub(super) async fn submit(viewer: Viewer, query: ListQuery) -> Response {
     };
     let error = match viewer.client().admin().delete_group(id).await {
         Ok(()) => return render::redirect(&viewer, "/groups?done=deleted"),
-        Err(error) if error.kafka_code() == Some(ErrorCode::NonEmptyGroup) => FormError {
-            status: StatusCode::CONFLICT,
-            message: "The group has members, and was not deleted. Stop its consumers first.".into(),
-        },
+        Err(error) if error.kafka_code() == Some(ErrorCode::NonEmptyGroup) => FormError::new(
+            StatusCode::CONFLICT,
+            "The group has members, and was not deleted. Stop its consumers first.",
+        ),
         Err(error) => error.into(),
     };
     page(&viewer, id, Some(error))

@@ -1,5 +1,5 @@
 //! Resets a group's offsets in two steps. The preview's form carries the planned offsets, so exactly those are
-//! committed, however far the logs have grown since.
+//! committed, however far the logs have grown since. If its fields were changed, they get a preview of their own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +19,7 @@ use super::detail::{self, Group};
 use crate::Viewer;
 use crate::format::{self, Command};
 use crate::listing::{Column, ListQuery};
+use crate::pages::forms::{FormError, form_page};
 use crate::render::{self, Notices, SOURCE_TIMEOUT, SourceError, values};
 
 const COLUMNS: &[Column<Row>] = &[
@@ -37,6 +38,9 @@ pub(super) struct ResetForm {
     topic: String,
     partition: String,
     plan: Option<String>,
+    /// Whether the preview has partitions that cannot be reset, and whether the user resets the others nonetheless.
+    is_partial: bool,
+    allows_partial: bool,
 }
 
 impl ResetForm {
@@ -46,13 +50,32 @@ impl ResetForm {
             to: field("to"),
             topic: field("topic"),
             partition: field("partition"),
-            plan: None,
+            ..ResetForm::default()
         }
     }
 
-    fn destination(&self) -> Result<Destination, String> {
-        let parsed = Destination::parse(&self.to, &Timestamp::now().to_zoned(TimeZone::UTC));
-        parsed.map_err(|error| format!("“{}” is not a position: {error}.", self.to))
+    /// The query string of this form's preview.
+    fn query(&self, group: &str) -> String {
+        let fields = [
+            ("to", self.to.trim()),
+            ("topic", self.topic.trim()),
+            ("partition", self.partition.trim()),
+        ];
+        let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
+        form_urlencoded::Serializer::new(String::new())
+            .append_pair("id", group)
+            .extend_pairs(fields)
+            .finish()
+    }
+
+    fn destination(&self) -> Result<Destination, FormError> {
+        let now = Timestamp::now().to_zoned(TimeZone::UTC);
+        let parsed = Destination::parse(&format::ungrouped(&self.to), &now);
+        parsed.map_err(|why| self.invalid_position(&why))
+    }
+
+    fn invalid_position(&self, why: &str) -> FormError {
+        FormError::invalid("to", format!("“{}” is not a position: {why}.", self.to))
     }
 
     /// A named topic counts with all its partitions; otherwise only those with a commit do.
@@ -60,23 +83,33 @@ impl ResetForm {
         &self,
         topics: &[TopicInfo],
         committed: &Committed,
-    ) -> Result<Vec<(String, i32)>, String> {
+    ) -> Result<Vec<(String, i32)>, FormError> {
         let (name, partition) = (&self.topic, &self.partition);
         if name.is_empty() {
             return match partition.is_empty() {
                 true => Ok(committed.keys().cloned().collect()),
-                false => Err("Enter the topic of this partition.".to_owned()),
+                false => Err(FormError::invalid(
+                    "topic",
+                    "Enter the topic of this partition.",
+                )),
             };
         }
         let topic = topics.iter().find(|topic| topic.name == *name);
-        let topic = topic
-            .ok_or_else(|| format!("Topic “{name}” does not exist, or you may not describe it."))?;
+        let topic = topic.ok_or_else(|| {
+            FormError::invalid(
+                "topic",
+                format!("Topic “{name}” does not exist, or you may not describe it."),
+            )
+        })?;
         let indexes = topic.partitions.iter().map(|at| at.index);
         let indexes =
             indexes.filter(|index| partition.is_empty() || partition.parse() == Ok(*index));
         let partitions: Vec<_> = indexes.map(|index| (name.clone(), index)).collect();
         match partitions.is_empty() {
-            true => Err(format!("Topic “{name}” has no partition “{partition}”.")),
+            true => Err(FormError::invalid(
+                "partition",
+                format!("Topic “{name}” has no partition “{partition}”."),
+            )),
             false => Ok(partitions),
         }
     }
@@ -85,7 +118,7 @@ impl ResetForm {
         let to = match self.destination() {
             // logctl reads a time without an offset in its own zone.
             Ok(Destination::Time(at)) => times::utc(at).unwrap_or_else(|| self.to.clone()),
-            Ok(_) => self.to.clone(),
+            Ok(_) => format::ungrouped(&self.to),
             Err(_) => {
                 return Command::new("group seek")
                     .arg(group)
@@ -143,7 +176,7 @@ async fn plan(
     form: &ResetForm,
     topics: &[TopicInfo],
     committed: &Committed,
-) -> Result<Vec<Row>, String> {
+) -> Result<Vec<Row>, FormError> {
     let (destination, partitions) = (form.destination()?, form.partitions(topics, committed)?);
     let admin = viewer.client().admin();
     let (timed, time) = match destination {
@@ -162,16 +195,17 @@ async fn plan(
             survey::offsets(&admin, topics, partitions, at, false, SOURCE_TIMEOUT).await
         {
             let offset = result.map_err(|error| {
-                format!(
+                let text = format!(
                     "Could not plan the reset: {error}. Select a topic or partition that is online."
-                )
+                );
+                FormError::new(StatusCode::BAD_REQUEST, text)
             })?;
             offsets.extend(offset.map(|offset| (key, offset)));
         }
     }
     let [ends, starts, times] = found;
     let checked = destination.check(ends.values().copied());
-    checked.map_err(|error| format!("“{}” is not a position: {error}.", form.to))?;
+    checked.map_err(|why| form.invalid_position(&why))?;
     let rows = partitions.iter().map(|key| {
         let log = starts.get(key).zip(ends.get(key));
         let log = log.map(|(&start, &end)| Log {
@@ -188,11 +222,7 @@ pub(super) async fn preview(viewer: Viewer, query: ListQuery) -> Response {
     show(&viewer, &query, None).await
 }
 
-async fn show(
-    viewer: &Viewer,
-    query: &ListQuery,
-    mut failure: Option<(StatusCode, String)>,
-) -> Response {
+async fn show(viewer: &Viewer, query: &ListQuery, mut failure: Option<FormError>) -> Response {
     let (id, form) = (
         query.get("id").unwrap_or_default(),
         ResetForm::from_query(query),
@@ -218,30 +248,26 @@ async fn show(
     if let (Some(topics), Some(committed), false) = (&topics, &committed, form.to.is_empty()) {
         match plan(viewer, &form, topics, committed).await {
             Ok(planned) => rows = Some(planned),
-            Err(error) => failure = failure.or(Some((StatusCode::BAD_REQUEST, error))),
+            Err(error) if error.field.is_some() => failure = Some(error),
+            Err(error) => failure = failure.or(Some(error)),
         }
     }
     let sum = |count: fn(&Row) -> Option<i64>| rows.iter().flatten().filter_map(count).sum::<i64>();
-    let (status, error) = failure.unzip();
     let context = values! {
-        id, form, notices, error, members,
+        id, form, notices, members,
         topics => committed.iter().flatten().map(|(key, _)| &key.0).collect::<BTreeSet<_>>(),
         plan => rows.as_deref().map(encode_plan),
         moved => sum(|row| row.new_offset.map(|_| 1)),
+        left_out => sum(|row| row.new_offset.is_none().then_some(1)),
         skipped => sum(|row| row.skipped),
         repeated => sum(|row| row.repeated),
         list => rows.clone().map(|rows| query.list(rows, |row| row.topic.clone(), COLUMNS)),
         command => form.command(id),
     };
-    render::page_with_status(
-        viewer,
-        status.unwrap_or(StatusCode::OK),
-        "group_reset.html",
-        context,
-    )
+    form_page(viewer, "group_reset.html", failure, context)
 }
 
-/// The group id stays in the URL, because browsers change line breaks in form fields.
+/// The URL has the fields that were previewed, and the group id, because browsers change line breaks in form fields.
 pub(super) async fn submit(
     viewer: Viewer,
     query: ListQuery,
@@ -249,26 +275,33 @@ pub(super) async fn submit(
 ) -> Response {
     let id = query.get("id").unwrap_or_default();
     let encoded_id: String = form_urlencoded::byte_serialize(id.as_bytes()).collect();
+    let requested = form.query(id);
     let Some(plan) = &form.plan else {
-        let fields = [
-            ("to", &form.to),
-            ("topic", &form.topic),
-            ("partition", &form.partition),
-        ];
-        let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
-        let fields = form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(fields)
-            .finish();
-        return render::redirect(&viewer, &format!("/groups/reset?id={encoded_id}&{fields}"));
+        return render::redirect(&viewer, &format!("/groups/reset?{requested}"));
     };
+    let refusal = if requested != ResetForm::from_query(&query).query(id) {
+        Some(
+            "Nothing was reset, because you changed the form after its preview. Check the new preview.",
+        )
+    } else if form.is_partial && !form.allows_partial {
+        Some(
+            "Nothing was reset, because some partitions would be left out. Enter another position, or confirm that below the preview.",
+        )
+    } else {
+        None
+    };
+    if let Some(why) = refusal {
+        let refusal = FormError::new(StatusCode::CONFLICT, why);
+        return show(&viewer, &ListQuery::parse(&requested), Some(refusal)).await;
+    }
     match apply(&viewer, id, plan).await {
         Ok(()) => render::redirect(&viewer, &format!("/groups?id={encoded_id}&reset")),
         Err(failure) => show(&viewer, &query, Some(failure)).await,
     }
 }
 
-async fn apply(viewer: &Viewer, id: &str, plan: &str) -> Result<(), (StatusCode, String)> {
-    let fail = |status, text: &str| (status, text.to_owned());
+async fn apply(viewer: &Viewer, id: &str, plan: &str) -> Result<(), FormError> {
+    let fail = |status, text: &str| FormError::new(status, text);
     let explain = |error: AdminError| match &error {
         AdminError::Offsets { .. } => {
             let status = if error.is_denied() {
@@ -276,7 +309,7 @@ async fn apply(viewer: &Viewer, id: &str, plan: &str) -> Result<(), (StatusCode,
             } else {
                 StatusCode::CONFLICT
             };
-            (
+            FormError::new(
                 status,
                 format!("These partitions were not reset, but any others were: {error}."),
             )
@@ -289,7 +322,7 @@ async fn apply(viewer: &Viewer, id: &str, plan: &str) -> Result<(), (StatusCode,
             StatusCode::CONFLICT,
             "Nothing was changed, because the group has members.",
         ),
-        _ => (
+        _ => FormError::new(
             StatusCode::SERVICE_UNAVAILABLE,
             format!("The reset was not confirmed: {error}. Check the offsets."),
         ),
@@ -298,13 +331,12 @@ async fn apply(viewer: &Viewer, id: &str, plan: &str) -> Result<(), (StatusCode,
         .ok_or_else(|| fail(StatusCode::BAD_REQUEST, "The form has no valid plan."))?;
     let admin = viewer.client().admin();
     let committed = by_partition(admin.group_offsets(id).await.map_err(explain)?);
-    let is_unchanged = |(new, previewed): &(CommittedOffset, i64)| {
-        committed
-            .get(&(new.topic.clone(), new.partition))
-            .unwrap_or(&-1)
-            == previewed
+    // A partition may be at its new offset because this plan was applied before, in another tab or in part.
+    let is_as_planned = |(new, previewed): &(CommittedOffset, i64)| {
+        let current = committed.get(&(new.topic.clone(), new.partition));
+        [*previewed, new.offset].contains(current.unwrap_or(&-1))
     };
-    if !moves.iter().all(is_unchanged) {
+    if !moves.iter().all(is_as_planned) {
         let text = "Nothing was changed, because the group has committed since the preview. Check the new preview.";
         return Err(fail(StatusCode::CONFLICT, text));
     }

@@ -9,9 +9,8 @@ use tokio::time::timeout;
 
 use super::scan;
 use crate::Viewer;
+use crate::pages::forms::FormError;
 use crate::render::SOURCE_TIMEOUT;
-
-type Refusal = (StatusCode, String);
 
 pub(super) struct TopicSchemas<'a> {
     viewer: &'a Viewer,
@@ -62,16 +61,19 @@ impl<'a> TopicSchemas<'a> {
     /// `message` names a Protobuf message. Without a subject, the text stays as it is.
     pub async fn encode(
         &self,
-        part: &str,
+        part: &'static str,
         text: String,
         message: Option<String>,
-    ) -> Result<Vec<u8>, Refusal> {
-        let refusal = |status, why: &str| {
+    ) -> Result<Vec<u8>, FormError> {
+        let refusal = |status: StatusCode, why: &str| {
             let text = format!(
                 "The record was not produced, because its {part} {}. To store text without a schema, select “Raw {part}”.",
                 why.trim_end_matches('.')
             );
-            (status, text)
+            FormError {
+                field: (status == StatusCode::BAD_REQUEST).then_some(part),
+                ..FormError::new(status, text)
+            }
         };
         let schema = match self.latest_schema(part).await {
             Ok(None) if message.is_none() => return Ok(text.into_bytes()),
@@ -97,9 +99,9 @@ impl<'a> TopicSchemas<'a> {
             }
         };
         let busy = || {
-            (
+            FormError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "The record was not produced, because the console is busy. Try again.".to_owned(),
+                "The record was not produced, because the console is busy. Try again.",
             )
         };
         let permit = scan::reader_permit().await.ok_or_else(busy)?;

@@ -22,6 +22,7 @@ use super::query::{PAGE_RECORDS, Selection};
 use super::scan::{self, Outcome, Request, Stop};
 use super::topic::{self, Log};
 use crate::listing::ListQuery;
+use crate::pages::forms::FormError;
 use crate::render::{self, Notices, values};
 use crate::{Viewer, format};
 
@@ -111,7 +112,7 @@ impl RecordExcerpt {
     }
 }
 
-fn select(query: &ListQuery, topic: &TopicInfo) -> Result<Selection, String> {
+fn select(query: &ListQuery, topic: &TopicInfo) -> Result<Selection, FormError> {
     let now = Timestamp::now().to_zoned(TimeZone::UTC);
     Selection::parse(query, topic::partition_count(topic), &now)
 }
@@ -132,6 +133,33 @@ fn link(query: &ListQuery, selection: &Selection, cursor: &str) -> String {
         .filter(|(_, value)| !value.is_empty());
     let mut link = form_urlencoded::Serializer::for_suffix("?".to_owned(), 1);
     link.extend_pairs(pairs).finish()
+}
+
+/// Tells a topic from an earlier one of the same name, whose offsets mean nothing in it.
+fn topic_id(topic: &TopicInfo) -> String {
+    format!("{:x}", u128::from_be_bytes(topic.id))
+}
+
+/// The query string of the poll for the records after `ends`.
+fn tail_link(
+    query: &ListQuery,
+    selection: &Selection,
+    topic: &TopicInfo,
+    ends: &BTreeMap<i32, i64>,
+) -> String {
+    let link = link(query, selection, &selection.cursor_with(ends));
+    format!("{link}&topic_id={}", topic_id(topic))
+}
+
+/// A topic can outgrow the limit while its live tail runs, so every poll says this too.
+fn report_limit(notices: &Notices, query: &ListQuery, selection: &Selection, topic: &TopicInfo) {
+    let shown = selection.partitions.len();
+    if query.get("partition").is_none_or(str::is_empty) && shown < topic.partitions.len() {
+        let all = format::count(topic.partitions.len(), "partition");
+        notices.info(format!(
+            "These are the records of the first {shown} of {all}. For others, enter a partition or a range."
+        ));
+    }
 }
 
 /// The offsets to scan in each partition for which they are known.
@@ -195,9 +223,6 @@ async fn read(
     let outcome = scan::scan(&viewer.client().admin(), request).await;
     topic::report_failures(notices, &outcome.failures);
     decoding.report(notices);
-    if let Some(skipped) = outcome.skipped.first() {
-        notices.warn(format!("Skipped {skipped}."));
-    }
     outcome
 }
 
@@ -235,8 +260,10 @@ pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQu
     let form = BTreeMap::from(PARAMETERS.map(|name| (name, query.get(name).unwrap_or_default())));
     let may_produce =
         viewer.permits(Operation::Write, ResourceKind::Topic, &name) && !topic.internal;
-    let refuse = |error: String| {
-        let context = values! { name, form, may_produce, error };
+    let refuse = |error: FormError| {
+        // The toolbar has no room for the message, so its field is only marked.
+        let rejection = BTreeMap::from([("field", error.field)]);
+        let context = values! { name, form, may_produce, rejection, error => error.message };
         render::page_with_status(&viewer, StatusCode::BAD_REQUEST, "records.html", context)
     };
     let selection = match select(&query, &topic) {
@@ -257,11 +284,18 @@ pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQu
     if let Some((destination, text)) = &selection.from
         && let Err(error) = destination.check(logs.values().map(|log| log.offsets.end))
     {
-        return refuse(format!("“{text}” is not a position: {error}."));
+        return refuse(FormError::invalid(
+            "from",
+            format!("“{text}” is not a position: {error}."),
+        ));
     }
     let ranges = ranges(&viewer, &notices, &topic, &selection, &logs).await;
     let decoding = Decoding::new(&viewer, &topic.name, selection.format);
     let outcome = read(&viewer, &notices, &topic, &selection, &ranges, &decoding).await;
+    if let Some(skipped) = outcome.skipped.first() {
+        notices.warn(format!("Skipped {skipped}."));
+    }
+    report_limit(&notices, &query, &selection, &topic);
 
     let is_newest_first = selection.order == Order::NewestFirst;
     let remaining = offset_count(outcome.remaining.values());
@@ -294,10 +328,9 @@ pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQu
     let tail =
         (may_read && is_newest_first && is_first_page && selection.from.is_none()).then(|| {
             let ends = logs.iter().map(|(index, log)| (*index, log.offsets.end));
-            link(&query, &selection, &selection.cursor_with(&ends.collect()))
+            tail_link(&query, &selection, &topic, &ends.collect())
         });
     let count = topic::partition_count(&topic);
-    let is_limited = form["partition"].is_empty() && partitions.end < count;
     let context = values! {
         name, form, may_produce, may_read, notices, next, skip, tail, remaining, is_newest_first,
         rows => rows(&query, &outcome.records),
@@ -308,28 +341,40 @@ pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQu
         positions => outcome.stop.map(|_| Vec::from_iter(positions)),
         is_complete => outcome.failures.is_empty() && ranges.len() == partitions.len(),
         is_empty => offset_count(logs.values().map(|log| &log.offsets)) == 0,
-        limited_to => is_limited.then_some((partitions.end, count)),
         command => selection.command(&name, count, decoding.registry_url()),
     };
     render::page(&viewer, "records.html", context)
 }
 
 /// The newest records after `cursor`. If more have arrived than a page holds, the older ones are skipped and counted.
+/// Whatever is skipped gets a row, because a notice lasts only until the next poll.
 pub(super) async fn tail(viewer: Viewer, Path(name): Path<String>, query: ListQuery) -> Response {
     let topic = match topic::describe(&viewer, &name).await {
         Ok(topic) => topic,
         Err(response) => return *response,
     };
-    let selection = match select(&query, &topic) {
+    let mut selection = match select(&query, &topic) {
         Ok(selection) => Selection {
             order: Order::NewestFirst,
             ..selection
         },
         Err(error) => {
-            return render::message(&viewer, StatusCode::BAD_REQUEST, "Invalid request", &error);
+            return render::message(
+                &viewer,
+                StatusCode::BAD_REQUEST,
+                "Invalid request",
+                &error.message,
+            );
         }
     };
     let (notices, partitions) = (Notices::default(), selection.partitions.clone());
+    report_limit(&notices, &query, &selection, &topic);
+    let is_recreated = query
+        .get("topic_id")
+        .is_some_and(|id| id != topic_id(&topic));
+    if is_recreated {
+        selection.cursor.clear();
+    }
     let logs = topic::logs(
         &viewer,
         &notices,
@@ -341,7 +386,8 @@ pub(super) async fn tail(viewer: Viewer, Path(name): Path<String>, query: ListQu
     .await;
     let ranges = logs.iter().map(|(index, log)| {
         let Range { start, end } = log.offsets;
-        let seen = selection.cursor.get(index).copied().unwrap_or(end);
+        // Nothing has been shown of a partition that is new, or that was unavailable until now.
+        let seen = selection.cursor.get(index).copied().unwrap_or(start);
         (*index, seen.clamp(start, end)..end)
     });
     let ranges: BTreeMap<_, _> = ranges.collect();
@@ -365,11 +411,17 @@ pub(super) async fn tail(viewer: Viewer, Path(name): Path<String>, query: ListQu
             stop_reason(Stop::Busy)
         ));
     }
+    let deleted = ends.keys().filter_map(|index| {
+        let (seen, start) = (selection.cursor.get(index)?, ranges.get(index)?.start);
+        Some(start.saturating_sub(*seen).max(0))
+    });
     let context = values! {
-        name, notices,
+        name, notices, is_recreated,
+        deleted => deleted.fold(0, i64::saturating_add),
+        unreadable => outcome.skipped,
         rows => rows(&query, &outcome.records),
         skipped => offset_count(outcome.remaining.values()),
-        tail => link(&query, &selection, &selection.cursor_with(&ends)),
+        tail => tail_link(&query, &selection, &topic, &ends),
     };
     render::page(&viewer, "records_tail.html", context)
 }

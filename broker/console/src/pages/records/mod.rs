@@ -3,8 +3,10 @@
 mod decoding;
 mod encoding;
 mod filter;
+mod key_versions;
 mod list;
 mod merge;
+mod placement;
 mod produce;
 mod query;
 mod scan;

@@ -6,22 +6,20 @@ use axum::Form;
 use axum::extract::Path;
 use axum::response::Response;
 use http::StatusCode;
-use logd_client_core::{
-    ErrorCode, Operation, Record, RecordMetadata, ResourceKind, RetryPolicy, TopicInfo,
-};
-use logd_client_tools::inspect::partitioners::{self, Finding, PARTITIONERS, Partitioner};
+use logd_client_core::{ErrorCode, Operation, Record, RecordMetadata, ResourceKind, RetryPolicy};
+use logd_client_tools::inspect::partitioners::{PARTITIONERS, Partitioner};
 use serde::{Deserialize, Serialize};
 
 use super::encoding::TopicSchemas;
-use super::{scan, topic};
+use super::placement::{self, label};
+use super::{key_versions, topic};
 use crate::Viewer;
 use crate::format::Command;
-use crate::render::{self, Notices, SOURCE_TIMEOUT, values};
+use crate::listing::ListQuery;
+use crate::pages::forms::{FormError, form_page};
+use crate::render::{self, Notices, values};
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// For a turn to read, and for reading.
-const CHECK_TIMEOUT: Duration = SOURCE_TIMEOUT.saturating_mul(2);
 
 /// More than a form can hold, so that the topic's limit decides.
 const RECORD_BYTES_MAX: usize = 4 << 20;
@@ -57,19 +55,20 @@ impl RecordForm {
         self.headers.lines().filter(|line| !line.trim().is_empty())
     }
 
-    async fn record(
-        &self,
-        schemas: Option<&TopicSchemas<'_>>,
-    ) -> Result<Record, (StatusCode, String)> {
-        let invalid = |why: &str| (StatusCode::BAD_REQUEST, why.to_owned());
+    async fn record(&self, schemas: Option<&TopicSchemas<'_>>) -> Result<Record, FormError> {
         if self.tombstone && (self.key.is_empty() || !self.value.is_empty()) {
-            return Err(invalid("A tombstone needs a key and an empty value."));
+            let field = if self.key.is_empty() { "key" } else { "value" };
+            return Err(FormError::invalid(
+                field,
+                "A tombstone needs a key and an empty value.",
+            ));
         }
-        let encode =
-            async |part, text: String, is_raw: bool, message| match schemas.filter(|_| !is_raw) {
-                Some(schemas) => schemas.encode(part, text, message).await,
-                None => Ok(text.into_bytes()),
-            };
+        let encode = async |part: &'static str, text: String, is_raw: bool, message| match schemas
+            .filter(|_| !is_raw)
+        {
+            Some(schemas) => schemas.encode(part, text, message).await,
+            None => Ok(text.into_bytes()),
+        };
         let mut record = Record::default();
         if !self.tombstone {
             // Browsers send every line break as CRLF.
@@ -87,7 +86,7 @@ impl RecordForm {
         if !self.key.is_empty() {
             record = record.key(encode("key", self.key.clone(), self.raw_key, None).await?);
         }
-        self.addressed(record).map_err(|why| invalid(&why))
+        self.addressed(record)
     }
 
     fn message(&self) -> Option<&str> {
@@ -95,18 +94,25 @@ impl RecordForm {
     }
 
     /// Adds the headers and the partition.
-    fn addressed(&self, mut record: Record) -> Result<Record, String> {
+    fn addressed(&self, mut record: Record) -> Result<Record, FormError> {
         for line in self.headers() {
             let header = line.split_once('=');
-            let (name, value) =
-                header.ok_or_else(|| format!("Write the header “{line}” as NAME=VALUE."))?;
+            let (name, value) = header.ok_or_else(|| {
+                FormError::invalid(
+                    "headers",
+                    format!("Write the header “{line}” as NAME=VALUE."),
+                )
+            })?;
             record = record.header(name, value.to_owned());
         }
         match self.partition.trim() {
             "" => Ok(record),
             text => match text.parse() {
                 Ok(partition @ 0..) => Ok(record.partition(partition)),
-                _ => Err(format!("“{text}” is not a partition number.")),
+                _ => Err(FormError::invalid(
+                    "partition",
+                    format!("“{text}” is not a partition number."),
+                )),
             },
         }
     }
@@ -126,6 +132,12 @@ impl RecordForm {
         let encodes_value = subjects.value.is_some() && !self.raw_value && !self.tombstone;
         if key_subject.is_some() || encodes_value {
             command = command.option("--schema-registry", registry);
+        }
+        if self.raw_key && subjects.key.is_some() && !self.key.is_empty() {
+            command = command.flag("--raw-key");
+        }
+        if self.raw_value && subjects.value.is_some() && !self.tombstone {
+            command = command.flag("--raw-value");
         }
         if let Some(subject) = key_subject {
             command = command.option("--key-subject", subject);
@@ -152,10 +164,6 @@ impl RecordForm {
     }
 }
 
-fn label(partitioner: &Partitioner) -> String {
-    format!("{} ({})", partitioner.name, partitioner.client)
-}
-
 fn topic_schemas<'a>(viewer: &'a Viewer, topic: &'a str) -> Option<TopicSchemas<'a>> {
     TopicSchemas::new(viewer, topic)
         .filter(|_| viewer.permits(Operation::Write, ResourceKind::Topic, topic))
@@ -174,13 +182,12 @@ async fn show(
     viewer: &Viewer,
     name: &str,
     form: &RecordForm,
-    failure: Option<(StatusCode, String)>,
+    notices: Notices,
+    failure: Option<FormError>,
 ) -> Response {
-    let notices = Notices::default();
     if failure.is_none() && !viewer.permits(Operation::Write, ResourceKind::Topic, name) {
         notices.denied("You do not have permission to produce to this topic.");
     }
-    let (status, error) = failure.unzip();
     let named = PARTITIONERS.iter().map(|it| (it.name, label(it)));
     let partitioners = Vec::from_iter(
         [("", "Default (murmur2)".to_owned())]
@@ -193,18 +200,17 @@ async fn show(
         None => Default::default(),
     };
     let command = form.command(name, registry, &subjects);
-    let context = values! { name, form, error, notices, partitioners, subjects, command };
-    render::page_with_status(
-        viewer,
-        status.unwrap_or(StatusCode::OK),
-        "produce.html",
-        context,
-    )
+    let context = values! { name, form, notices, partitioners, subjects, command };
+    form_page(viewer, "produce.html", failure, context)
 }
 
-pub(super) async fn form(viewer: Viewer, Path(name): Path<String>) -> Response {
+pub(super) async fn form(viewer: Viewer, Path(name): Path<String>, query: ListQuery) -> Response {
+    let notices = Notices::default();
+    if let Some(Ok(partition)) = query.get("produced").map(str::parse::<u32>) {
+        notices.success(format!("The record was produced to partition {partition}."));
+    }
     match topic::describe(&viewer, &name).await {
-        Ok(_) => show(&viewer, &name, &RecordForm::default(), None).await,
+        Ok(_) => show(&viewer, &name, &RecordForm::default(), notices, None).await,
         Err(response) => *response,
     }
 }
@@ -223,101 +229,24 @@ pub(super) async fn submit(
             &viewer,
             &format!("/topics/{name}/records/{partition}/{offset}?produced"),
         ),
-        Ok(stored) => {
-            let detail = format!(
-                "The record is in partition {} of topic “{name}”.",
-                stored.partition
-            );
-            render::message(&viewer, StatusCode::OK, "Record produced", &detail)
-        }
-        Err(failure) => show(&viewer, &name, &form, Some(failure)).await,
+        Ok(RecordMetadata { partition, .. }) => render::redirect(
+            &viewer,
+            &format!("/topics/{name}/produce?produced={partition}"),
+        ),
+        Err(failure) => show(&viewer, &name, &form, Notices::default(), Some(failure)).await,
     }
 }
 
-/// Refuses a record that is meant to replace or delete its key, if the default partitioner may not reach that key. The
-/// user can then choose any partitioner.
-async fn check_placement(
-    viewer: &Viewer,
-    topic: &TopicInfo,
-    form: &RecordForm,
-    record: &Record,
-) -> Result<(), String> {
-    let is_placed = !form.partitioner.is_empty() || !form.partition.trim().is_empty();
-    if is_placed || form.key.is_empty() || topic.partitions.len() < 2 {
-        return Ok(());
-    }
-    let admin = viewer.client().admin();
-    let check = async {
-        if !form.tombstone && !is_compacted(viewer, &topic.name).await {
-            return Some(Finding::Fits);
-        }
-        if !viewer.permits(Operation::Read, ResourceKind::Topic, &topic.name) {
-            return None;
-        }
-        let _permit = scan::reader_permit().await?;
-        let deleted = record
-            .key_bytes()
-            .filter(|_| form.tombstone)
-            .map(|key| &key[..]);
-        let finding = partitioners::check(&admin, topic, deleted, CHECK_TIMEOUT);
-        finding.await.ok()
-    };
-    let finding = tokio::time::timeout(CHECK_TIMEOUT, Box::pin(check)).await;
-    let (problem, instead) = match finding.ok().flatten() {
-        Some(Finding::Fits) => return Ok(()),
-        None if !form.tombstone => return Ok(()),
-        None => (
-            "the topic could not be read to find the key's partition".to_owned(),
-            None,
-        ),
-        Some(Finding::Differs { instead }) => (
-            "the topic has keys in other partitions than the default partitioner chooses"
-                .to_owned(),
-            instead,
-        ),
-        Some(Finding::MissesKey {
-            partitions,
-            instead,
-        }) => {
-            let partitions = Vec::from_iter(partitions.iter().map(|at| format!("partition {at}")));
-            let partitions = partitions.join(" and ");
-            (
-                format!(
-                    "the key belongs to {partitions}, so the default partitioner would not delete it"
-                ),
-                instead,
-            )
-        }
-    };
-    let advice = match instead {
-        Some(partitioner) => format!("Select the partitioner {}.", label(&partitioner)),
-        None => "Select a partitioner, or enter a partition.".to_owned(),
-    };
-    Err(format!(
-        "The record was not produced, because {problem}. {advice}"
-    ))
-}
-
-async fn is_compacted(viewer: &Viewer, topic: &str) -> bool {
-    viewer.permits(Operation::DescribeConfigs, ResourceKind::Topic, topic)
-        && viewer
-            .client()
-            .admin()
-            .topic_settings(topic)
-            .await
-            .is_ok_and(|settings| partitioners::is_compacted(&settings))
-}
-
-fn denied() -> (StatusCode, String) {
+fn denied() -> FormError {
     let text = "You do not have permission to produce to this topic.";
-    (StatusCode::FORBIDDEN, text.to_owned())
+    FormError::new(StatusCode::FORBIDDEN, text)
 }
 
 async fn produce(
     viewer: &Viewer,
     topic: &str,
     form: &RecordForm,
-) -> Result<RecordMetadata, (StatusCode, String)> {
+) -> Result<RecordMetadata, FormError> {
     let schemas = TopicSchemas::new(viewer, topic);
     if schemas.is_some() && !viewer.permits(Operation::Write, ResourceKind::Topic, topic) {
         return Err(denied());
@@ -325,10 +254,7 @@ async fn produce(
     let record = form.record(schemas.as_ref()).await?;
     let partitioner = form.partitioner().map(Partitioner::parse).transpose();
     let partitioner = partitioner.map_err(|error| {
-        (
-            StatusCode::BAD_REQUEST,
-            format!("Unknown partitioner: {error}."),
-        )
+        FormError::invalid("partitioner", format!("Unknown partitioner: {error}."))
     })?;
     let failure = |code: Option<ErrorCode>, is_retriable: bool, error: String| match code {
         Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed) => {
@@ -337,9 +263,9 @@ async fn produce(
         _ if is_retriable => {
             let text =
                 format!("The record was not acknowledged, but may have been stored: {error}.");
-            (StatusCode::SERVICE_UNAVAILABLE, text)
+            FormError::new(StatusCode::SERVICE_UNAVAILABLE, text)
         }
-        _ => (
+        _ => FormError::new(
             StatusCode::BAD_REQUEST,
             format!("The record was not produced: {error}."),
         ),
@@ -347,10 +273,23 @@ async fn produce(
     // Refreshes the partition count and the leaders, which the client caches.
     let described = viewer.client().admin().describe_topic(topic).await;
     let described = described.map_err(|e| failure(e.kafka_code(), false, e.to_string()))?;
-    // Otherwise the broker's refusal is the better explanation.
+    let count = described.partitions.len();
+    if form
+        .partition
+        .trim()
+        .parse()
+        .is_ok_and(|index: usize| index >= count)
+    {
+        let why = format!("The topic's last partition is {}.", count.saturating_sub(1));
+        return Err(FormError::invalid("partition", why));
+    }
+    let is_placed = !form.partitioner.is_empty() || !form.partition.trim().is_empty();
+    // Without the permission, the broker's refusal is the better explanation.
     if viewer.permits(Operation::Write, ResourceKind::Topic, topic) {
-        let checked = check_placement(viewer, &described, form, &record).await;
-        checked.map_err(|error| (StatusCode::CONFLICT, error))?;
+        key_versions::check(viewer, &described, &record).await?;
+        if !is_placed {
+            placement::check(viewer, &described, &record).await?;
+        }
     }
     let producer = viewer.client().producer().linger(Duration::ZERO);
     let producer = producer.key_hash(partitioner.map(|it| it.hash).unwrap_or_default());

@@ -11,6 +11,7 @@ use super::filter::Filter;
 use super::merge::Order;
 use crate::format::{self, Command};
 use crate::listing::ListQuery;
+use crate::pages::forms::FormError;
 
 /// A cursor has an offset for each partition, and must fit into a URL that proxies accept.
 pub(super) const PARTITIONS_MAX: i32 = 200;
@@ -30,22 +31,26 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub fn parse(query: &ListQuery, partition_count: i32, now: &Zoned) -> Result<Self, String> {
+    pub fn parse(query: &ListQuery, partition_count: i32, now: &Zoned) -> Result<Self, FormError> {
         let given = |name| query.get(name).filter(|value| !value.is_empty());
         let partitions = match given("partition") {
             None => 0..partition_count.min(PARTITIONS_MAX),
-            Some(text) => partition_range(text, partition_count)?,
+            Some(text) => partition_range(text, partition_count)
+                .map_err(|why| FormError::invalid("partition", why))?,
         };
-        let from = given("from").map(str::trim).map(|text| {
-            match Destination::parse(text, now) {
+        let from = given("from").map(|text| {
+            let text = format::ungrouped(text.trim());
+            match Destination::parse(&text, now) {
                 Ok(Destination::By(1..)) | Err(_) => Err(format!(
                     "“{text}” is not a position. Use an offset, -N for N records before the end, or a time such as \
                      -1h, 2026-12-17 10:00 (UTC) or @SECONDS since 1970."
                 )),
-                Ok(destination) => Ok((destination, text.to_owned())),
+                Ok(destination) => Ok((destination, text)),
             }
         });
-        let from = from.transpose()?;
+        let from = from
+            .transpose()
+            .map_err(|why| FormError::invalid("from", why))?;
         let order = match (given("order"), &from) {
             (Some("oldest"), _) => Order::OldestFirst,
             (Some("newest"), _) | (_, None | Some((Destination::End, _))) => Order::NewestFirst,
@@ -62,7 +67,8 @@ impl Selection {
             from,
             filter: given("q")
                 .map(|text| Filter::new(text, format))
-                .transpose()?,
+                .transpose()
+                .map_err(|why| FormError::invalid("q", why))?,
             format,
             committed_only: given("isolation") == Some("committed"),
         })
@@ -149,8 +155,8 @@ impl Selection {
             }
             _ => command,
         };
-        if self.committed_only {
-            command = command.flag("--committed");
+        if !self.committed_only {
+            command = command.flag("--uncommitted");
         }
         if let Some(url) = schema_registry {
             command = command.option("--schema-registry", url);
@@ -184,7 +190,7 @@ fn partition_range(text: &str, count: i32) -> Result<Range<i32>, String> {
 mod tests {
     use super::*;
 
-    fn parse(query: &str) -> Result<Selection, String> {
+    fn parse(query: &str) -> Result<Selection, FormError> {
         let now = "2026-01-01T12:00:00[UTC]".parse().unwrap();
         Selection::parse(&ListQuery::parse(query), 3, &now)
     }
@@ -197,6 +203,8 @@ mod tests {
             ("from=42&order=newest", 10..43),
             ("from=-5", 95..100),
             ("from=3", 10..100),
+            ("from=1,000", 100..100),
+            ("from=2026-01-01+11:00:00.250+UTC", 95..100),
             ("from=9223372036854775807&order=newest", 10..100),
             ("from=-1h", 95..100),
             ("from=-1h&order=newest", 10..100),
@@ -223,7 +231,7 @@ mod tests {
             "from=soon",
             "from=%2B5",
         ] {
-            assert!(parse(query).unwrap_err().contains('“'), "{query}");
+            assert!(parse(query).unwrap_err().message.contains('“'), "{query}");
         }
     }
 }

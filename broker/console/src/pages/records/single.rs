@@ -132,7 +132,8 @@ pub(super) async fn page(
         .arg(&name)
         .option("--partition", partition)
         .option("--offset", offset)
-        .option("--count", 1);
+        .option("--count", 1)
+        .flag("--uncommitted");
     if let Some(url) = decoding.registry_url() {
         command = command.option("--schema-registry", url);
     }

@@ -1,10 +1,14 @@
 //! The form that registers a version. It first shows the registry's verdict and the changes, and then asks for confirmation.
+//! Only the text that was checked is registered: after a correction, the form is checked again.
 
 use axum::Form;
 use axum::extract::Query;
 use axum::response::Response;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::StatusCode;
 use logd_schemas::escape_subject;
+use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -25,8 +29,8 @@ pub(super) struct SchemaForm {
     schema: String,
     /// One `NAME=SUBJECT:VERSION` on each line.
     references: String,
-    /// Sent only by the form below a verdict.
-    confirmed: bool,
+    /// The digest of the fields that a verdict is about. Sent only by the button below that verdict.
+    checked: String,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -56,8 +60,10 @@ impl SchemaForm {
     }
 
     fn proposed(&self) -> Result<Version, FormError> {
-        if self.subject.trim().is_empty() || self.schema.trim().is_empty() {
-            return Err(FormError::invalid("Enter a subject and a schema.".into()));
+        for (field, text) in [("subject", &self.subject), ("schema", &self.schema)] {
+            if text.trim().is_empty() {
+                return Err(FormError::invalid(field, format!("Enter a {field}.")));
+            }
         }
         let reference = |line: &str| {
             let (rest, version) = line.rsplit_once(':')?;
@@ -69,9 +75,10 @@ impl SchemaForm {
             })
         };
         let malformed = |line| {
-            FormError::invalid(format!(
-                "Write the reference “{line}” as NAME=SUBJECT:VERSION."
-            ))
+            FormError::invalid(
+                "references",
+                format!("Write the reference “{line}” as NAME=SUBJECT:VERSION."),
+            )
         };
         let references = self
             .references()
@@ -84,6 +91,11 @@ impl SchemaForm {
             // Browsers send every line break as CRLF.
             schema: self.schema.replace("\r\n", "\n"),
         })
+    }
+
+    fn digest(&self) -> String {
+        let fields = json!([self.subject, self.schema_type, self.schema, self.references]);
+        URL_SAFE_NO_PAD.encode(digest(&SHA256, fields.to_string().as_bytes()))
     }
 
     fn path(&self) -> String {
@@ -123,7 +135,7 @@ async fn post<T: DeserializeOwned>(
         }
         _ => format!("The registry rejected this: {why}"),
     };
-    Err(FormError { status, message })
+    Err(FormError::new(status, message))
 }
 
 /// `None` if the subject has no version.
@@ -134,13 +146,13 @@ async fn latest_version(
     match fetch(registry, format!("{}/versions/latest", form.path())).await {
         Ok(latest) => Ok(Some(latest)),
         Err(BackendError::NotFound(_)) => Ok(None),
-        Err(error) => Err(FormError {
-            status: match error {
+        Err(error) => Err(FormError::new(
+            match error {
                 BackendError::Denied(_) => StatusCode::FORBIDDEN,
                 _ => StatusCode::SERVICE_UNAVAILABLE,
             },
-            message: format!("Cannot read the subject's latest version: {error}."),
-        }),
+            format!("Cannot read the subject's latest version: {error}."),
+        )),
     }
 }
 
@@ -187,7 +199,7 @@ fn show(
         Ok(preview) => (preview, None),
         Err(error) => (None, Some(error)),
     };
-    let context = values! { form, preview, command => form.command() };
+    let context = values! { form, preview, digest => form.digest(), command => form.command() };
     form_page(viewer, "schema_register.html", error, context)
 }
 
@@ -221,7 +233,7 @@ pub(super) async fn submit(viewer: Viewer, Form(form): Form<SchemaForm>) -> Resp
     let Some(registry) = viewer.local_registry() else {
         return not_enabled(&viewer);
     };
-    if !form.confirmed {
+    if form.checked != form.digest() {
         return show(&viewer, &form, preview(&*registry, &form).await.map(Some));
     }
     let registered = async {

@@ -5,6 +5,8 @@
 use axum::Form;
 use axum::extract::Query;
 use axum::response::Response;
+use http::StatusCode;
+use logd_base::access::Host;
 use logd_client_core::{Acl, Operation, ResourceKind};
 use serde::{Deserialize, Serialize};
 
@@ -57,20 +59,22 @@ impl From<&Acl> for AclForm {
 }
 
 impl AclForm {
-    fn parse(&self) -> Result<Acl, FormError> {
-        let unknown =
-            |what: &str, text: &str| FormError::invalid(format!("{text:?} is not {what}."));
+    fn parse(&self, action: Action) -> Result<Acl, FormError> {
+        let unknown = |field, what: &str, text: &str| {
+            FormError::invalid(field, format!("{text:?} is not {what}."))
+        };
         let operation = Operation::ALL
             .iter()
             .find(|known| known.name() == self.operation);
-        let operation = *operation.ok_or_else(|| unknown("an operation", &self.operation))?;
+        let operation =
+            *operation.ok_or_else(|| unknown("operation", "an operation", &self.operation))?;
         let (kind, prefix) = match ResourceKind::ALL
             .iter()
             .find(|known| known.name() == self.kind)
         {
             Some(kind) => (*kind, ""),
             None if self.kind == SUBJECT => (ResourceKind::Topic, SUBJECT_PREFIX),
-            None => return Err(unknown("a kind of resource", &self.kind)),
+            None => return Err(unknown("kind", "a kind of resource", &self.kind)),
         };
         let named = |name: &str| format!("{}{name}", if name.is_empty() { "" } else { prefix });
         let mut acl = Acl::allow(
@@ -87,22 +91,62 @@ impl AclForm {
                 self.pattern == "prefixed",
             );
         }
-        if !acl.principal.contains(':') {
-            return Err(unknown(
-                "a principal; write User:NAME, or User:* for everybody",
-                &acl.principal,
-            ));
+        // An existing ACL can be deleted, however useless it is.
+        if action == Action::Add {
+            check_principal(&acl.principal)?;
+            check_name(&acl)?;
+            Host::parse(&acl.host).map_err(|why| FormError::invalid("host", format!("{why}.")))?;
         }
         if acl.name.is_empty() {
             return Err(FormError::invalid(
-                "Enter the resource's name, or * for all.".into(),
+                "name",
+                "Enter the resource's name, or * for all.",
             ));
         }
         match self.permission.as_str() {
             "allow" => Ok(acl),
             "deny" => Ok(acl.denied()),
-            other => Err(unknown("allow or deny", other)),
+            other => Err(unknown("permission", "allow or deny", other)),
         }
+    }
+}
+
+/// The broker compares principals exactly, so a near miss would allow nothing and deny nothing.
+fn check_principal(principal: &str) -> Result<(), FormError> {
+    let why = match principal.strip_prefix("User:") {
+        Some(name) if name.trim().is_empty() => {
+            "has no name. Write User:NAME, or User:* for everybody".to_owned()
+        }
+        Some(name) if name != name.trim() => {
+            format!(
+                "has a space that would count as part of the name. Write User:{}",
+                name.trim()
+            )
+        }
+        // The subject of a wildcard certificate has a star, but not at its end.
+        Some(name) if name != "*" && name.ends_with('*') => {
+            "matches no other names, because only User:* is a pattern. Add an ACL for each user"
+                .to_owned()
+        }
+        Some(_) => return Ok(()),
+        None => "is not a principal. Write User:NAME, or User:* for everybody".to_owned(),
+    };
+    Err(FormError::invalid(
+        "principal",
+        format!("{principal:?} {why}."),
+    ))
+}
+
+/// Refuses a name that no topic can have. One with a colon stands for a subject, a bucket or a node of the tree.
+fn check_name(acl: &Acl) -> Result<(), FormError> {
+    let is_topic = acl.kind == ResourceKind::Topic && acl.name != "*" && !acl.name.contains(':');
+    let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    match acl.name.chars().find(|c| is_topic && !is_legal(*c)) {
+        None => Ok(()),
+        Some(c) => Err(FormError::invalid(
+            "name",
+            format!("No topic has {c:?} in its name. Enter one name, or one prefix followed by *."),
+        )),
     }
 }
 
@@ -175,7 +219,7 @@ fn confirmation_page(
     form: &AclForm,
     error: Option<FormError>,
 ) -> Response {
-    let acl = match form.parse() {
+    let acl = match form.parse(action) {
         Ok(acl) => acl,
         Err(error) => return edit_page(viewer, form, Some(error)),
     };
@@ -186,14 +230,19 @@ fn confirmation_page(
 
 async fn submit(viewer: &Viewer, action: Action, form: &AclForm) -> Response {
     let applied = async {
-        let (acl, admin) = (form.parse()?, viewer.client().admin());
+        let (acl, admin) = (form.parse(action)?, viewer.client().admin());
         check_lockout(viewer, action, &acl)?;
         match action {
             Action::Add => admin.create_acls(&[acl]).await?,
             Action::Delete if admin.acls().await?.contains(&acl) => {
                 admin.delete_acls(&[acl]).await?
             }
-            Action::Delete => return Err(FormError::invalid("There is no such ACL.".into())),
+            Action::Delete => {
+                return Err(FormError::new(
+                    StatusCode::BAD_REQUEST,
+                    "There is no such ACL.",
+                ));
+            }
         }
         Ok(())
     };
@@ -234,7 +283,33 @@ mod tests {
         let mut literal = prefixed.clone();
         (literal.name, literal.is_prefix) = ("a*".into(), false);
         for acl in [prefixed, literal] {
-            assert_eq!(AclForm::from(&acl).parse().unwrap(), acl);
+            assert_eq!(AclForm::from(&acl).parse(Action::Delete).unwrap(), acl);
+        }
+    }
+
+    #[test]
+    fn an_acl_that_could_never_apply_is_refused_at_its_field() {
+        for (principal, topic, host, field) in [
+            ("User:ann", "orders*", "10.0.0.0/24", None),
+            ("User:*", "*", "*", None),
+            ("User:CN=*.example.org,O=A B", "bucket:photos", "*", None),
+            ("User: ann", "orders", "*", Some("principal")),
+            ("User :ann", "orders", "*", Some("principal")),
+            ("user:ann", "orders", "*", Some("principal")),
+            ("User:", "orders", "*", Some("principal")),
+            ("User:app-*", "orders", "*", Some("principal")),
+            ("User:ann", "orders, payments", "*", Some("name")),
+            ("User:ann", "*-events", "*", Some("name")),
+            ("User:ann", "", "*", Some("name")),
+            ("User:ann", "orders", "localhost", Some("host")),
+        ] {
+            let acl = Acl::allow(principal, Operation::Read, ResourceKind::Topic, topic);
+            let refusal = AclForm::from(&acl.from_host(host)).parse(Action::Add).err();
+            assert_eq!(
+                refusal.map(|error| error.field),
+                field.map(Some),
+                "{principal} {topic} {host}"
+            );
         }
     }
 }

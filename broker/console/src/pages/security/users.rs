@@ -46,19 +46,19 @@ fn page(viewer: &Viewer, action: Action, name: &str, error: Option<FormError>) -
 impl UserForm {
     fn password(&self) -> Result<&[u8], FormError> {
         match self.password.as_str() {
-            "" => Err(FormError::invalid("Enter a password.".into())),
+            "" => Err(FormError::invalid("password", "Enter a password.")),
             password if password == self.repeated => Ok(password.as_bytes()),
-            _ => Err(FormError::invalid("The two passwords differ.".into())),
+            _ => Err(FormError::invalid("repeated", "The two passwords differ.")),
         }
     }
 
     fn confirm(&self) -> Result<(), FormError> {
         match self.confirmation.trim() == self.name.trim() {
             true => Ok(()),
-            false => Err(FormError::invalid(format!(
-                "Nothing was changed. Type {} to confirm.",
-                self.name
-            ))),
+            false => Err(FormError::invalid(
+                "confirmation",
+                format!("Nothing was changed. Type {} to confirm.", self.name),
+            )),
         }
     }
 
@@ -69,6 +69,9 @@ impl UserForm {
         } else {
             &self.name
         };
+        if name.is_empty() {
+            return Err(FormError::invalid("name", "Enter the user's name."));
+        }
         let exists = admin.users().await?.iter().any(|user| user.name == name);
         match (action, exists) {
             (Action::Create, false) => admin
@@ -76,11 +79,17 @@ impl UserForm {
                 .await
                 .map(|()| "user-created"),
             (Action::Create, true) => {
-                return Err(FormError::invalid(format!(
-                    "The user {name} exists already."
-                )));
+                return Err(FormError::invalid(
+                    "name",
+                    format!("The user {name} exists already."),
+                ));
             }
-            (_, false) => return Err(FormError::invalid(format!("There is no user {name}."))),
+            (_, false) => {
+                return Err(FormError::invalid(
+                    "name",
+                    format!("There is no user {name}."),
+                ));
+            }
             (Action::Password, true) => {
                 self.confirm()?;
                 admin

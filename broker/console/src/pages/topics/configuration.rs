@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use axum::Form;
 use axum::extract::Path;
 use axum::response::Response;
-use http::StatusCode;
-use logd_client_core::{Operation, ResourceKind, SettingSource, TopicSetting};
-use logd_client_tools::display::{config_meaning, config_value};
+use logd_client_core::{ErrorCode, Operation, SettingSource, TopicSetting};
+use logd_client_tools::display::config_meaning;
 use serde::{Deserialize, Serialize};
 
-use super::{is_unknown_topic, not_found, path};
+use super::{
+    check_not_internal, is_unknown_topic, may_change, not_found, parse_config_value, path,
+    refuse_internal,
+};
 use crate::format::{self, Command};
 use crate::listing::ListQuery;
-use crate::pages::forms::FormError;
+use crate::pages::forms::{FormError, form_page};
 use crate::render::{self, Notices, values};
 use crate::{ConfigHelp, Viewer};
 
@@ -75,7 +77,13 @@ pub(super) struct ConfigForm {
 }
 
 pub(super) async fn show(viewer: Viewer, Path(name): Path<String>, query: ListQuery) -> Response {
-    page(&viewer, &name, &query, None).await
+    match query
+        .get("edit")
+        .and_then(|_| refuse_internal(&viewer, &name))
+    {
+        Some(refusal) => refusal,
+        None => page(&viewer, &name, &query, None).await,
+    }
 }
 
 pub(super) async fn alter(
@@ -83,15 +91,22 @@ pub(super) async fn alter(
     Path(name): Path<String>,
     Form(form): Form<ConfigForm>,
 ) -> Response {
-    let value = (!form.reset).then(|| config_value(&form.config, form.value.trim()));
-    let changes = BTreeMap::from([(form.config.clone(), value)]);
-    let admin = viewer.client().admin();
-    match admin.alter_topic_settings(&name, &changes, false).await {
+    if let Some(refusal) = refuse_internal(&viewer, &name) {
+        return refusal;
+    }
+    let altered = async {
+        let value = (!form.reset).then(|| parse_config_value(&form.config, form.value.trim()));
+        let value = value
+            .transpose()
+            .map_err(|why| FormError::invalid("value", why))?;
+        let changes = BTreeMap::from([(form.config.clone(), value)]);
+        let admin = viewer.client().admin();
+        let altered = admin.alter_topic_settings(&name, &changes, false).await;
+        altered.map_err(|e| FormError::from_broker(e, &[(ErrorCode::InvalidConfig, "value")]))
+    };
+    match altered.await {
         Ok(()) => render::redirect(&viewer, &(path(&name) + "/configuration?done=altered")),
-        Err(error) => {
-            let rejected = Some((form, FormError::from(error)));
-            page(&viewer, &name, &ListQuery::default(), rejected).await
-        }
+        Err(error) => page(&viewer, &name, &ListQuery::default(), Some((form, error))).await,
     }
 }
 
@@ -149,12 +164,11 @@ async fn page(
             ],
         )
     });
-    let status = error.as_ref().map_or(StatusCode::OK, |error| error.status);
     let context = values! {
         notices, command, name, list, form, edited,
-        error => error.map(|error| error.message),
-        may_alter => viewer.permits(Operation::AlterConfigs, ResourceKind::Topic, name),
-        may_delete => viewer.permits(Operation::Delete, ResourceKind::Topic, name),
+        internal_note => check_not_internal(viewer, name).err().map(|why| why.message),
+        may_alter => may_change(viewer, Operation::AlterConfigs, name),
+        may_delete => may_change(viewer, Operation::Delete, name),
     };
-    render::page_with_status(viewer, status, "topic_configuration.html", context)
+    form_page(viewer, "topic_configuration.html", error, context)
 }

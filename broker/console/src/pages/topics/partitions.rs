@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use logd_client_core::{Admin, OffsetAt, Operation, ResourceKind, TopicInfo};
+use logd_client_core::{Admin, OffsetAt, Operation, TopicInfo};
 use logd_client_tools::inspect::survey;
 use logd_proto::rpc::internal::admin::Partition;
 use serde::Serialize;
 
 use super::remote::{self, RemoteRow};
 use super::{
-    NO_CONTROLLER, PartitionSizes, PartitionState, TopicRates, TopicRow, mark_offline, not_found,
+    NO_CONTROLLER, PartitionSizes, PartitionState, TopicRates, TopicRow, mark_offline, may_change,
+    not_found,
 };
 use crate::Viewer;
 use crate::format::Command;
@@ -195,8 +196,8 @@ pub(super) async fn show(
         upload_lag => remote.values().map(|p| p.lag_bytes).sum::<Option<u64>>(),
         moving => moving().count(),
         reassignments => reassignments.collect::<Vec<_>>(),
-        may_add_partitions => mirror.is_none() && viewer.permits(Operation::Alter, ResourceKind::Topic, &name),
-        may_delete => viewer.permits(Operation::Delete, ResourceKind::Topic, &name),
+        may_add_partitions => mirror.is_none() && may_change(&viewer, Operation::Alter, &name),
+        may_delete => may_change(&viewer, Operation::Delete, &name),
     };
     render::page(&viewer, "topic.html", context)
 }
