@@ -73,13 +73,16 @@ class Tab:
             response = self.page.reload()
         return response
 
-    def submit(self, button: str, status: int = 200, **fields: str) -> None:
+    def fill(self, **fields: str) -> None:
         for name, value in fields.items():
             control = self.page.locator(f"#f-{name.rstrip('_')}")
             if control.evaluate("control => control.tagName") == "SELECT":
                 control.select_option(value)
             else:
                 control.fill(value)
+
+    def submit(self, button: str, status: int = 200, **fields: str) -> None:
+        self.fill(**fields)
         self.click(button, "button", status)
 
     def sign_in(self, user: str) -> "Tab":
