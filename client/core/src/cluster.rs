@@ -1,9 +1,13 @@
 //! The cluster as this client sees it: who the brokers are, who leads what, and open connections.
 //!
 //! Promise: metadata is asked for once however many wait for it, and does not grow old; a closed connection is
-//! replaced on the next use; a retry never outlives its deadline.
+//! replaced on the next use; a retry never outlives its deadline. Metadata comes from more than one broker, and a
+//! partition's leader epoch falls only if the cluster's own has.
 //!
 //! Not here: what requests mean to producers and consumers.
+
+mod inquiry;
+mod views;
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
@@ -14,11 +18,17 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use logd_proto::messages::metadata_request::MetadataRequestTopic;
-use logd_proto::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
-use logd_proto::messages::{RequestResponsePair, metadata_response::MetadataResponseTopic};
-use logd_proto::{ErrorCode, Uuid, message};
+use logd_proto::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use logd_proto::messages::{
+    FindCoordinatorRequest, MetadataRequest, MetadataResponse, RequestResponsePair,
+};
+use logd_proto::{ErrorCode, StrBytes, Uuid, message};
 use tokio::time::Instant;
 
+use self::inquiry::{Inquiry, LateRequest};
+use self::views::View;
 use crate::connection::{Connection, Settings};
 use crate::error::{MetadataError, RequestError};
 use crate::retry::{Retriable, RetryPolicy};
@@ -160,8 +170,11 @@ pub(crate) const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
 /// Enough for a new topic to reach every broker.
 const UNKNOWN_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Consumers look for new topics and partitions at least this often.
+/// Consumers look for new topics, partitions and leaders at least this often.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long a comparison of brokers holds for requests that a deposed broker would answer without an error.
+const COMPARISON_AGE_MAX: Duration = Duration::from_secs(2);
 
 type Slot = Arc<tokio::sync::Mutex<Dialled>>;
 
@@ -185,9 +198,42 @@ impl Dialled {
 
 #[derive(Debug, Default)]
 struct State {
-    brokers: BTreeMap<i32, BrokerInfo>,
+    cluster_id: Option<StrBytes>,
+    brokers: BTreeMap<i32, MetadataResponseBroker>,
     topics: BTreeMap<String, Known>,
     connections: HashMap<(String, Purpose), Slot>,
+    /// The address with the best view in the last comparison, and the time of that.
+    preferred: Option<(String, Instant)>,
+    late: HashMap<String, LateRequest>,
+}
+
+impl State {
+    fn open_connection(&self, addr: &str) -> Option<Arc<Connection>> {
+        let slot = self.connections.get(&(addr.to_owned(), Purpose::General))?;
+        // Whoever holds the lock is connecting: it is not open yet.
+        slot.try_lock().ok()?.open().cloned()
+    }
+
+    /// Whether the broker still owes a response that somebody has stopped waiting for.
+    fn is_slow(&self, addr: &str) -> bool {
+        self.late.get(addr).is_some_and(LateRequest::is_pending)
+            || self
+                .open_connection(addr)
+                .is_some_and(|open| open.is_slow())
+    }
+
+    /// What is known of a response's topics, in the same form. With `changed_after`, only what is newer than that.
+    fn known(&self, of: &MetadataResponse, changed_after: Option<Instant>) -> MetadataResponse {
+        let topics = of.topics.iter().filter_map(|topic| {
+            let known = self.topics.get(topic.name.as_ref()?.as_str())?;
+            (self.cluster_id == of.cluster_id && Some(known.changed) > changed_after)
+                .then(|| topic_message(&known.info))
+        });
+        message!(MetadataResponse {
+            brokers: self.brokers.values().cloned().collect(),
+            topics: topics.collect(),
+        })
+    }
 }
 
 /// A topic as a broker has described it.
@@ -196,6 +242,8 @@ struct Known {
     info: Arc<TopicInfo>,
     /// Tells waiters whether the question that they wait to ask was answered meanwhile.
     since: Instant,
+    /// When `info` last differed from the one before.
+    changed: Instant,
     renew_at: Instant,
     /// The wall-clock millisecond in which `renew_at` was last checked.
     checked_ms: Option<i64>,
@@ -210,6 +258,7 @@ pub(crate) struct Cluster {
     pub metadata_age_max: Duration,
     pub unknown_topic_timeout: Duration,
     auto_create: bool,
+    created: Instant,
     state: Mutex<State>,
     refreshing: tokio::sync::Mutex<()>,
 }
@@ -232,6 +281,7 @@ impl Cluster {
                 UNKNOWN_TOPIC_TIMEOUT
             },
             auto_create,
+            created: Instant::now(),
             state: Mutex::default(),
             refreshing: tokio::sync::Mutex::new(()),
         }
@@ -269,32 +319,12 @@ impl Cluster {
         addr: &str,
         purpose: Purpose,
     ) -> Result<Arc<Connection>, RequestError> {
-        let slot = {
-            let mut state = self.lock();
-            let key = (addr.to_owned(), purpose);
-            Arc::clone(state.connections.entry(key).or_default())
-        };
-        let asked = Instant::now();
-        let mut slot = slot.lock().await;
-        if let Some(open) = slot.open() {
-            return Ok(Arc::clone(open));
-        }
-        if let Dialled::Failed(at, error) = &*slot
-            && *at >= asked
-        {
-            return Err(error.clone());
-        }
-        match Connection::open(addr, &self.settings).await {
-            Ok(opened) => {
-                let opened = Arc::new(opened);
-                *slot = Dialled::Open(Arc::clone(&opened));
-                Ok(opened)
-            }
-            Err(error) => {
-                *slot = Dialled::Failed(Instant::now(), error.clone());
-                Err(error)
-            }
-        }
+        dial(&self.slot(addr, purpose), addr, &self.settings).await
+    }
+
+    fn slot(&self, addr: &str, purpose: Purpose) -> Slot {
+        let key = (addr.to_owned(), purpose);
+        Arc::clone(self.lock().connections.entry(key).or_default())
     }
 
     /// A connection to a broker by its id.
@@ -307,7 +337,7 @@ impl Cluster {
             .lock()
             .brokers
             .get(&node)
-            .map(|broker| broker.addr.clone());
+            .map(|broker| broker_info(broker).addr);
         match addr {
             Some(addr) => self.connection_to(&addr, purpose).await,
             None => Err(RequestError::NoBroker {
@@ -316,9 +346,10 @@ impl Cluster {
         }
     }
 
-    /// A connection to whoever answers: a known broker or one of the bootstrap addresses.
+    /// A connection to whoever answers: the broker with the best view, another known one, or a bootstrap address.
     pub fn any_connection(&self) -> BoxFuture<'_, Result<Arc<Connection>, RequestError>> {
         Box::pin(async move {
+            self.compare_brokers_if_due().await?;
             let addrs = self.addrs();
             let attempts = addrs
                 .iter()
@@ -328,24 +359,36 @@ impl Cluster {
     }
 
     /// Every address that may lead to a broker. Those to which a connection is open come first, but for brokers that seem to
-    /// hang: each question would wait for them again.
+    /// hang: each question would wait for them again. Among equals, the one with the best view leads.
     fn addrs(&self) -> Vec<String> {
         let state = self.lock();
-        let known = state.brokers.values().map(|broker| &broker.addr);
+        let known = state.brokers.values().map(|b| broker_info(b).addr);
         let mut addrs: Vec<String> = Vec::new();
-        for addr in known.chain(&self.bootstrap) {
-            if !addrs.contains(addr) {
-                addrs.push(addr.clone());
+        for addr in known.chain(self.bootstrap.iter().cloned()) {
+            if !addrs.contains(&addr) {
+                addrs.push(addr);
             }
         }
-        let answers = |addr: &String| {
-            let slot = state.connections.get(&(addr.clone(), Purpose::General))?;
-            // Whoever holds the lock is connecting: it is not open yet.
-            let slot = slot.try_lock().ok()?;
-            slot.open().map(|open| !open.is_slow())
-        };
-        addrs.sort_by_cached_key(|addr| answers(addr) != Some(true));
+        let preferred = state.preferred.as_ref().map(|(addr, _)| addr);
+        addrs.sort_by_cached_key(|addr| {
+            let is_closed = state.open_connection(addr).is_none();
+            (state.is_slow(addr), is_closed, Some(addr) != preferred)
+        });
         addrs
+    }
+
+    /// A broker's own clients reach the others only through it, so they are cut off whenever it is.
+    fn compares_brokers(&self) -> bool {
+        self.settings.dialer.is_none()
+    }
+
+    /// Most responses have no epoch that would show them to be outdated, so their broker is chosen beforehand.
+    async fn compare_brokers_if_due(&self) -> Result<(), RequestError> {
+        let compared = self.lock().preferred.as_ref().map(|(_, at)| *at);
+        if self.compares_brokers() && compared.is_none_or(|at| at.elapsed() >= COMPARISON_AGE_MAX) {
+            self.metadata(Some(&[])).await?;
+        }
+        Ok(())
     }
 
     /// Asks any broker.
@@ -381,28 +424,74 @@ impl Cluster {
         &self,
         topics: Option<&[&str]>,
     ) -> Result<MetadataResponse, RequestError> {
-        self.fetch_metadata(topics, false).await
+        self.fetch_metadata(metadata_request(topics, false)).await
     }
 
-    fn fetch_metadata<'a>(
+    /// Asks two brokers, and all of them if those contradict each other or what is known.
+    fn fetch_metadata(
+        &self,
+        request: MetadataRequest,
+    ) -> BoxFuture<'_, Result<MetadataResponse, RequestError>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let mut inquiry = self.inquire(request).await?;
+            if self.compares_brokers() {
+                inquiry.ask_another().await;
+            }
+            let mut merged = views::merge(&inquiry.views, views::best(&inquiry.views));
+            let known = self.lock().known(&merged, None);
+            if views::is_disputed(&inquiry.views) || views::is_behind(&merged, &known) {
+                inquiry.ask_all(false).await;
+                merged = views::merge(&inquiry.views, views::best(&inquiry.views));
+            }
+            Ok(self.accept(merged, &inquiry.views, began))
+        })
+    }
+
+    /// The metadata that all brokers have together, and the brokers whose part is missing.
+    pub fn metadata_of_all<'a>(
         &'a self,
         topics: Option<&'a [&'a str]>,
-        create: bool,
-    ) -> BoxFuture<'a, Result<MetadataResponse, RequestError>> {
+    ) -> BoxFuture<'a, Result<(MetadataResponse, Vec<BrokerInfo>), RequestError>> {
         Box::pin(async move {
-            let named = |name: &&str| {
-                message!(MetadataRequestTopic {
-                    name: Some((*name).into())
-                })
-            };
-            let request = message!(MetadataRequest {
-                topics: topics.map(|names| names.iter().map(named).collect()),
-                allow_auto_topic_creation: create,
-            });
-            let (_, response) = self.ask_whoever(&request, cap::NEWEST).await?;
-            self.absorb(&response);
-            Ok(response)
+            let began = Instant::now();
+            let mut inquiry = self.inquire(metadata_request(topics, false)).await?;
+            inquiry.ask_all(true).await;
+            let (all, best) = (&inquiry.views, views::best(&inquiry.views));
+            let mut merged = views::merge(all, best);
+            views::add_all_topics(&mut merged, all, best);
+            Ok((self.accept(merged, all, began), views::unheard(all)))
         })
+    }
+
+    /// Gets the first response.
+    async fn inquire(&self, request: MetadataRequest) -> Result<Inquiry<'_>, RequestError> {
+        let began = Instant::now();
+        let (connection, response) = self.ask_whoever(&request, cap::NEWEST).await?;
+        let first = View::new(connection.addr().to_owned(), response);
+        Ok(Inquiry::new(self, request, first, began.elapsed()))
+    }
+
+    /// Stores the result of an inquiry, but keeps the known partitions whose epochs are higher. Returns what was stored.
+    fn accept(
+        &self,
+        mut merged: MetadataResponse,
+        all: &[View],
+        began: Instant,
+    ) -> MetadataResponse {
+        let preferred = views::best(all).addr.clone();
+        let mut state = self.lock();
+        let mut known = state.known(&merged, None);
+        if views::have_epochs_restarted(all, &merged, &known) {
+            // Another inquiry may have overtaken this one.
+            known = state.known(&merged, Some(began));
+        }
+        if views::is_behind(&merged, &known) {
+            views::take_newer(&mut merged, &known);
+        }
+        state.preferred = Some((preferred, Instant::now()));
+        self.absorb(&mut state, &merged);
+        merged
     }
 
     /// The metadata of the topics with these ids.
@@ -417,9 +506,24 @@ impl Cluster {
             topics: Some(topics.collect()),
             allow_auto_topic_creation: false,
         });
-        let (_, response) = self.ask_whoever(&request, cap::NEWEST).await?;
-        self.absorb(&response);
-        Ok(response)
+        self.fetch_metadata(request).await
+    }
+
+    /// Asks again about those of the known topics that are not fresh, because an idle deposed leader causes no error.
+    pub async fn renew(&self, topics: &[&str]) -> Result<(), RequestError> {
+        let age_max = COMPARISON_AGE_MAX.min(self.metadata_age_max);
+        let is_old = |name: &&str| {
+            let state = self.lock();
+            let known = state.topics.get(*name);
+            known.is_some_and(|known| known.since.elapsed() >= age_max)
+        };
+        let mut old = Vec::from_iter(topics.iter().copied().filter(is_old));
+        old.sort_unstable();
+        old.dedup();
+        if !old.is_empty() {
+            self.metadata(Some(&old)).await?;
+        }
+        Ok(())
     }
 
     pub fn discovery_interval(&self) -> Duration {
@@ -433,28 +537,29 @@ impl Cluster {
         Some(Arc::clone(&self.lock().topics.get(name)?.info))
     }
 
-    fn absorb(&self, response: &MetadataResponse) {
-        let mut state = self.lock();
-        let state = &mut *state;
-        let brokers = response.brokers.iter().map(|broker| {
-            let addr = join_host_port(&broker.host, broker.port);
-            let id = broker.node_id;
-            (id, BrokerInfo { id, addr })
-        });
-        state.brokers = brokers.collect();
+    fn absorb(&self, state: &mut State, response: &MetadataResponse) {
+        if state.cluster_id != response.cluster_id {
+            state.cluster_id.clone_from(&response.cluster_id);
+            state.topics.clear();
+        }
+        let brokers = response.brokers.iter();
+        state.brokers = brokers.map(|b| (b.node_id, b.clone())).collect();
+        let named = Vec::from_iter(response.brokers.iter().map(|b| broker_info(b).addr));
         // What led to an address of the past.
         state.connections.retain(|(addr, _), slot| {
-            let mut named = state.brokers.values().map(|broker| &broker.addr);
             let is_used = || slot.try_lock().map_or(true, |slot| slot.open().is_some());
-            named.any(|known| known == addr) || self.bootstrap.contains(addr) || is_used()
+            named.contains(addr) || self.bootstrap.contains(addr) || is_used()
         });
         let now = Instant::now();
         for topic in &response.topics {
             let Some(name) = &topic.name else { continue };
             match ErrorCode::from_code(topic.error_code) {
                 ErrorCode::None => {
+                    let info = Arc::new(topic_info(topic));
+                    let same = state.topics.get(name.as_str()).filter(|k| k.info == info);
                     let known = Known {
-                        info: Arc::new(topic_info(topic)),
+                        changed: same.map_or(now, |same| same.changed),
+                        info,
                         since: now,
                         renew_at: now + self.metadata_age_max,
                         checked_ms: None,
@@ -469,7 +574,13 @@ impl Cluster {
 
     /// The brokers as of the last metadata.
     pub fn brokers(&self) -> Vec<BrokerInfo> {
-        self.lock().brokers.values().cloned().collect()
+        self.lock().brokers.values().map(broker_info).collect()
+    }
+
+    /// Whether the last metadata has a broker at this address. A deposed coordinator is missing there.
+    pub fn lists(&self, addr: &str) -> bool {
+        let state = self.lock();
+        state.brokers.values().any(|b| broker_info(b).addr == addr)
     }
 
     /// A topic, from memory or from a broker; waits for one that is being created.
@@ -529,8 +640,8 @@ impl Cluster {
         {
             return Ok(Arc::clone(&known.info));
         }
-        let response = self.fetch_metadata(Some(&[name]), self.auto_create).await?;
-        topic_of(&response, name)
+        let request = metadata_request(Some(&[name]), self.auto_create);
+        topic_of(&self.fetch_metadata(request).await?, name)
     }
 
     /// Who leads a partition, as far as is known.
@@ -559,6 +670,7 @@ impl Cluster {
                 key: key.into(),
                 key_type,
             });
+            self.compare_brokers_if_due().await?;
             let asked = self.ask_whoever(&request, cap::FIND_COORDINATOR);
             let (connection, response) = asked.await?;
             match ErrorCode::from_code(response.error_code) {
@@ -567,6 +679,47 @@ impl Cluster {
             }
         })
     }
+}
+
+/// The slot's connection, which is opened if need be.
+async fn dial(
+    slot: &Slot,
+    addr: &str,
+    settings: &Settings,
+) -> Result<Arc<Connection>, RequestError> {
+    let asked = Instant::now();
+    let mut slot = slot.lock().await;
+    if let Some(open) = slot.open() {
+        return Ok(Arc::clone(open));
+    }
+    if let Dialled::Failed(at, error) = &*slot
+        && *at >= asked
+    {
+        return Err(error.clone());
+    }
+    match Connection::open(addr, settings).await {
+        Ok(opened) => {
+            let opened = Arc::new(opened);
+            *slot = Dialled::Open(Arc::clone(&opened));
+            Ok(opened)
+        }
+        Err(error) => {
+            *slot = Dialled::Failed(Instant::now(), error.clone());
+            Err(error)
+        }
+    }
+}
+
+fn metadata_request(topics: Option<&[&str]>, create: bool) -> MetadataRequest {
+    let named = |name: &&str| {
+        message!(MetadataRequestTopic {
+            name: Some((*name).into())
+        })
+    };
+    message!(MetadataRequest {
+        topics: topics.map(|names| names.iter().map(named).collect()),
+        allow_auto_topic_creation: create,
+    })
 }
 
 /// What is said when every address has failed.
@@ -663,6 +816,32 @@ pub(crate) fn topic_info(topic: &MetadataResponseTopic) -> TopicInfo {
     }
 }
 
+/// The inverse of [`topic_info`].
+fn topic_message(topic: &TopicInfo) -> MetadataResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| {
+        message!(MetadataResponsePartition {
+            partition_index: partition.index,
+            leader_id: partition.leader.unwrap_or(-1),
+            leader_epoch: partition.leader_epoch,
+            replica_nodes: partition.replicas.clone(),
+            isr_nodes: partition.in_sync.clone(),
+        })
+    });
+    message!(MetadataResponseTopic {
+        name: Some(topic.name.as_str().into()),
+        topic_id: Uuid::from_bytes(topic.id),
+        is_internal: topic.internal,
+        partitions: partitions.collect(),
+    })
+}
+
+fn broker_info(broker: &MetadataResponseBroker) -> BrokerInfo {
+    BrokerInfo {
+        id: broker.node_id,
+        addr: join_host_port(&broker.host, broker.port),
+    }
+}
+
 /// Joins the host and port of a response. Kafka's responses carry IPv6 hosts without brackets.
 fn join_host_port(host: &str, port: i32) -> String {
     if host.contains(':') && !host.starts_with('[') {
@@ -675,7 +854,6 @@ fn join_host_port(host: &str, port: i32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use logd_proto::messages::metadata_response::MetadataResponseBroker;
 
     fn cluster() -> Cluster {
         let settings = Settings {
@@ -729,10 +907,11 @@ mod tests {
             host: "new".into(),
             port: 2,
         });
-        cluster.absorb(&message!(MetadataResponse {
+        let response = message!(MetadataResponse {
             brokers: vec![broker]
-        }));
-        let state = cluster.lock();
+        });
+        let mut state = cluster.lock();
+        cluster.absorb(&mut state, &response);
         let mut kept = state.connections.keys().map(|(addr, _)| addr.as_str());
         assert_eq!((kept.next(), kept.next()), (Some("new:2"), None));
     }

@@ -123,6 +123,10 @@ impl Connection {
         Ok(connection)
     }
 
+    pub fn addr(&self) -> &str {
+        &self.link.addr
+    }
+
     pub fn is_closed(&self) -> bool {
         self.link.is_closed()
     }

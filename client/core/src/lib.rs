@@ -147,7 +147,7 @@ impl ClientBuilder {
     }
 
     /// Sets how long cached topic metadata is used (`metadata.max.age.ms`). The default is 5 minutes. Consumers look
-    /// for new topics and partitions this often, and at least every 10 seconds.
+    /// for new topics, partitions and leaders this often, and at least every 10 seconds.
     pub fn metadata_max_age(mut self, age: Duration) -> Self {
         self.metadata_age_max = bounded(age);
         self
@@ -182,8 +182,8 @@ impl ClientBuilder {
         Ok(client)
     }
 
-    /// Builds a client that connects on its first request. This saves a round trip in a program that sends only one
-    /// request.
+    /// Builds a client that connects on its first request. This saves round trips in a program that only reads
+    /// metadata.
     pub fn build(self) -> Client {
         let settings = Settings {
             client_id: self.client_id.into(),

@@ -76,6 +76,10 @@ async fn look_up_once(
     refresh: bool,
 ) -> Result<Vec<OffsetFound>, ConsumeError> {
     let mut by_leader: BTreeMap<i32, Vec<(&str, i32, OffsetAt)>> = BTreeMap::new();
+    if !refresh {
+        let topics = Vec::from_iter(wanted.iter().map(|(topic, ..)| topic.as_str()));
+        cluster.renew(&topics).await?;
+    }
     let mut seen = BTreeMap::new();
     for (topic, partition, at) in wanted {
         let info = match seen.entry(topic.as_str()) {

@@ -10,14 +10,14 @@ use logd_proto::messages::{MetadataResponse, RequestResponsePair};
 use crate::connection::Connection;
 use crate::error::{AdminError, ConsumeError, LoginError, RequestError};
 use crate::{
-    Acl, Admin, Client, ClientBuilder, CommittedOffset, Consumer, GroupConsumer, KeyHash, Login,
-    OffsetAt, OffsetFound, Quota, RetryPolicy,
+    Acl, Admin, BrokerInfo, Client, ClientBuilder, CommittedOffset, Consumer, GroupConsumer,
+    KeyHash, Login, OffsetAt, OffsetFound, Quota, RetryPolicy,
 };
 
 pub use crate::consumer::transactions::TransactionTracker;
 pub use crate::producer::DELIVERY_TIMEOUT;
 
-/// The metadata of some topics, or of all, from any broker. It also refreshes the client's cache.
+/// The metadata of some topics, or of all, from two brokers. It also refreshes the client's cache.
 ///
 /// # Errors
 /// If no broker responds.
@@ -26,6 +26,18 @@ pub async fn metadata(
     topics: Option<&[&str]>,
 ) -> Result<MetadataResponse, RequestError> {
     client.cluster.metadata(topics).await
+}
+
+/// Like [`metadata`], from every broker. A topic that any of them has is included, unless that broker is provably
+/// outdated. Also returns the brokers that did not respond, and so may know more.
+///
+/// # Errors
+/// If no broker responds.
+pub async fn metadata_of_all(
+    client: &Client,
+    topics: Option<&[&str]>,
+) -> Result<(MetadataResponse, Vec<BrokerInfo>), RequestError> {
+    client.cluster.metadata_of_all(topics).await
 }
 
 /// The ACLs that [`Acl`] can express. Descriptions of the others are added to `omitted`.

@@ -23,6 +23,7 @@ pub(super) enum Errand {
     LookUp(i32),
     Validate(i32),
     Refresh(Arc<str>),
+    Renew,
 }
 
 #[derive(Debug)]
@@ -31,6 +32,7 @@ pub(super) enum Done {
     LookedUp(Vec<Found>),
     Validated(Vec<EpochEnd>),
     Refreshed(Arc<str>, Result<Arc<TopicInfo>, MetadataError>),
+    Renewed,
 }
 
 #[derive(Debug, Default)]

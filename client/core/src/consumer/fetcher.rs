@@ -399,6 +399,7 @@ impl Consumer {
         if self.next_discovery <= now {
             self.next_discovery = now + self.cluster.discovery_interval();
             self.stale.extend(self.followed.keys().cloned());
+            self.renew_leaders();
         }
         let mut plans = Vec::from_iter(self.plan(now));
         plans.sort_by_key(|(broker, _)| *broker <= self.last_served);
@@ -446,6 +447,28 @@ impl Consumer {
                 });
             }
         }
+    }
+
+    /// A deposed leader that is cut off from its controller answers fetches without an error, and without records.
+    fn renew_leaders(&mut self) {
+        let mut topics: Vec<Arc<str>> = Vec::new();
+        for ((topic, _), state) in &self.partitions {
+            if !state.is_held_back() && !self.stale.contains(topic) && topics.last() != Some(topic)
+            {
+                topics.push(Arc::clone(topic));
+            }
+        }
+        if topics.is_empty() || self.errands.has(&Errand::Renew) {
+            return;
+        }
+        let cluster = Arc::clone(&self.cluster);
+        self.errands.begin(Errand::Renew, async move {
+            let names = Vec::from_iter(topics.iter().map(|topic| &**topic));
+            if let Err(error) = cluster.renew(&names).await {
+                tracing::debug!(target: LOG_TARGET, %error, "topic metadata is stale");
+            }
+            Done::Renewed
+        });
     }
 
     /// Groups the partitions by broker, leaving out brokers that have such a request in flight.
@@ -561,6 +584,7 @@ impl Consumer {
                 }
             }
             Done::Refreshed(topic, refreshed) => first_error = self.on_metadata(&topic, refreshed),
+            Done::Renewed => {}
         }
         first_error
     }

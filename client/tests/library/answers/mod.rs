@@ -1,6 +1,7 @@
 //! The client against brokers that say what a test wants: lost answers, refusals that pass, leaders that are away.
 
 mod admin;
+mod deposed;
 mod producer;
 #[allow(dead_code, reason = "the tests of logctl use the rest")]
 mod stub;

@@ -10,12 +10,15 @@ use crate::cluster::{Cluster, DedicatedConnections};
 use crate::connection::Connection;
 use crate::error::{ConsumeError, RequestError};
 
+/// How long a request to a working coordinator waits for the search for its successor.
+const LOOKUP_WAIT: Duration = Duration::from_secs(1);
+
 /// Has a connection of its own, because responses come in order and a JoinGroup waits for other members.
 #[derive(Debug)]
 pub(super) struct Coordinator {
     group: Arc<str>,
     connections: DedicatedConnections,
-    /// Kept until it fails, so that a session depends on no other broker.
+    /// Kept until it fails or the cluster has another, so that a session depends on no other broker.
     addr: Arc<Mutex<Option<Arc<str>>>>,
 }
 
@@ -45,7 +48,14 @@ impl Coordinator {
         let cluster = &self.connections.cluster;
         let known = self.addr().clone();
         let addr = match known {
-            Some(addr) => addr,
+            Some(addr) if cluster.lists(&addr) => addr,
+            // A deposed coordinator still accepts heartbeats, while its successor gives the partitions away.
+            Some(addr) => {
+                match tokio::time::timeout(LOOKUP_WAIT, cluster.coordinator(&self.group)).await {
+                    Ok(Ok(found)) => Arc::clone(self.addr().insert(found.into())),
+                    _ => addr,
+                }
+            }
             None => {
                 let found = cluster.coordinator(&self.group).await?;
                 Arc::clone(self.addr().insert(found.into()))

@@ -129,6 +129,8 @@ impl Member<'_> {
             member,
             ..
         } = self.context;
+        // A deposed coordinator still accepts heartbeats.
+        coordinator.take_if(|address| !cluster.lists(address));
         let address = match coordinator {
             Some(address) => address,
             None => coordinator.insert(cluster.coordinator(group).await?),
@@ -209,7 +211,7 @@ async fn route(
         if routed == assigned.values().map(Vec::len).sum() {
             tokio::select! {
                 _ = assignment.changed() => {}
-                _ = timeout(cluster.metadata_age_max, context.leaders_changed.notified()) => {}
+                _ = timeout(cluster.discovery_interval(), context.leaders_changed.notified()) => {}
             }
         }
     }

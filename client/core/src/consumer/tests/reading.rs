@@ -251,3 +251,42 @@ async fn a_missing_topic_is_reported_before_the_retry_deadline() {
     ];
     assert_eq!(errors, ["topic \"typo\" does not exist"; 3]);
 }
+
+/// A client that looks for new leaders often.
+async fn watchful(world: &World) -> Client {
+    let mut client = world.client(PATIENCE).await;
+    let cluster = std::sync::Arc::get_mut(&mut client.cluster).expect("nobody else uses it yet");
+    cluster.metadata_age_max = Duration::from_millis(20);
+    client
+}
+
+/// Broker 2 takes over from broker 1, which notices nothing, and gets ten more records.
+fn depose_first_broker(world: &World) {
+    world.depose(1);
+    world.now().epoch_starts.push(10);
+    world.now().coordinator = 2;
+    world.set(0, part(2, 20));
+}
+
+#[tokio::test]
+async fn a_consumer_leaves_an_idle_deposed_leader() {
+    let world = World::start(2, &[part(1, 10)]).await;
+    let mut consumer = reader(&watchful(&world).await, &[StartAt::Offset(0)]);
+    assert_eq!(read(consumer.next_batch()).await.len(), 10);
+    depose_first_broker(&world);
+    assert_eq!(read(consumer.next_batch()).await, Vec::from_iter(10..20));
+}
+
+#[tokio::test]
+async fn a_member_leaves_a_deposed_coordinator_that_accepts_its_heartbeats() {
+    let world = World::start(2, &[part(1, 10)]).await;
+    let client = watchful(&world).await;
+    let member = client.group_consumer("g").subscribe(["t"]);
+    let mut member = soon(member.start_at(OffsetAt::Start).build())
+        .await
+        .unwrap();
+    assert_eq!(read(member.next_batch()).await.len(), 10);
+    depose_first_broker(&world);
+    assert_eq!(read(member.next_batch()).await, Vec::from_iter(10..20));
+    world.hears(2, ApiKey::Heartbeat).await;
+}

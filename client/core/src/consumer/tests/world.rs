@@ -29,7 +29,7 @@ pub struct Part {
     pub end: i64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct State {
     pub topics: BTreeMap<String, Vec<Part>>,
     pub committed: BTreeMap<(String, i32), i64>,
@@ -52,6 +52,8 @@ pub struct State {
     pub first: BTreeSet<i32>,
     /// Who was asked what.
     pub asked: Vec<(i32, ApiKey)>,
+    /// A broker that the others omit, and the old state from which it responds.
+    deposed: Option<(i32, Box<State>)>,
 }
 
 #[derive(Clone, Debug)]
@@ -107,6 +109,12 @@ impl World {
         self.now().topics.get_mut("t").expect("it is there")[index] = part;
     }
 
+    /// Cuts a broker off from all later changes.
+    pub fn depose(&self, node: i32) {
+        let mut state = self.now();
+        state.deposed = Some((node, Box::new(state.clone())));
+    }
+
     pub fn count(&self, node: i32, api: ApiKey) -> usize {
         let all = &self.now().asked;
         all.iter().filter(|asked| **asked == (node, api)).count()
@@ -135,7 +143,7 @@ impl World {
             let mut wait = self.now().delay;
             self.now().asked.push((node, header.api));
             if let Request::Fetch(fetch) = &request
-                && !self.now().has_news(node, fetch)
+                && !self.now().seen_by(node).has_news(node, fetch)
             {
                 wait += Duration::from_millis(fetch.max_wait_ms as u64);
             }
@@ -145,7 +153,7 @@ impl World {
             if hangs {
                 continue;
             }
-            let response = self.now().answer(node, request, &self.ports);
+            let response = self.now().seen_by(node).answer(node, request, &self.ports);
             let frame = response.encode(header.version, header.correlation_id);
             let frame = frame.expect("an answer").to_bytes();
             if socket.write_all(&frame).await.is_err() {
@@ -156,6 +164,17 @@ impl World {
 }
 
 impl State {
+    fn is_deposed(&self, node: i32) -> bool {
+        self.deposed.as_ref().is_some_and(|(id, _)| *id == node)
+    }
+
+    fn seen_by(&mut self, node: i32) -> &mut State {
+        if !self.is_deposed(node) {
+            return self;
+        }
+        &mut self.deposed.as_mut().expect("it is deposed").1
+    }
+
     fn refusal(&mut self, api: ApiKey) -> ErrorCode {
         match self.refused.get_mut(&api) {
             Some((code, left)) if *left > 0 => {
@@ -262,7 +281,8 @@ impl State {
         code: ErrorCode,
         ports: &[u16],
     ) -> MetadataResponse {
-        let brokers = (1..).zip(ports).map(|(node_id, port)| {
+        let brokers = (1..).zip(ports).filter(|(id, _)| !self.is_deposed(*id));
+        let brokers = brokers.map(|(node_id, port)| {
             message!(metadata_response::MetadataResponseBroker {
                 node_id,
                 host: "127.0.0.1".into(),

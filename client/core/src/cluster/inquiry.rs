@@ -1,0 +1,193 @@
+//! Sends a Metadata request that one broker has answered to further brokers.
+//!
+//! Promise: a broker that hangs delays one inquiry briefly, and is left out of the next ones until its request ends.
+//!
+//! Not here: what the responses mean together ([`super::views`]).
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use logd_proto::messages::{MetadataRequest, MetadataResponse};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, timeout_at};
+
+use super::views::View;
+use super::{Cluster, Purpose, cap, dial};
+
+/// Further brokers get twice the time that the first took, within these bounds. They may need a new connection.
+const WAIT_MIN: Duration = Duration::from_millis(500);
+const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// How long a broker may take if the result is useless without it.
+const REQUIRED_WAIT: Duration = Duration::from_secs(5);
+
+/// How long a second broker may take before a third is asked as well.
+const NEXT_AFTER: Duration = Duration::from_millis(200);
+
+/// Bounds the wait in a large cluster of which only one broker is reachable.
+const ATTEMPTS_MAX: usize = 4;
+
+/// The second broker changes this often, since it may be cut off together with the first. Each turn needs a connection.
+const TURN: Duration = Duration::from_secs(30);
+
+/// A request for which nobody waits any more. It goes on, so that a distant broker is connected by the next inquiry.
+#[derive(Debug)]
+pub(super) struct LateRequest(AbortHandle);
+
+impl LateRequest {
+    pub fn is_pending(&self) -> bool {
+        !self.0.is_finished()
+    }
+}
+
+impl Drop for LateRequest {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+pub(super) struct Inquiry<'a> {
+    /// Never empty. All are of the first one's cluster.
+    pub views: Vec<View>,
+    cluster: &'a Cluster,
+    request: Arc<MetadataRequest>,
+    wait: Duration,
+    last_sent: Instant,
+    asked: HashSet<String>,
+    tasks: JoinSet<(String, Option<MetadataResponse>)>,
+    pending: HashMap<String, AbortHandle>,
+}
+
+impl<'a> Inquiry<'a> {
+    /// `first` is the response to `request`, and took `elapsed`.
+    pub fn new(
+        cluster: &'a Cluster,
+        mut request: MetadataRequest,
+        first: View,
+        elapsed: Duration,
+    ) -> Inquiry<'a> {
+        request.allow_auto_topic_creation = false;
+        Inquiry {
+            cluster,
+            request: Arc::new(request),
+            wait: (2 * elapsed).clamp(WAIT_MIN, WAIT_MAX),
+            last_sent: Instant::now(),
+            asked: HashSet::from([first.addr.clone()]),
+            views: vec![first],
+            tasks: JoinSet::new(),
+            pending: HashMap::new(),
+        }
+    }
+
+    /// Gets the view of a second broker, if one responds in time.
+    pub async fn ask_another(&mut self) {
+        let (first, mut candidates) = (&self.views[0], self.candidates(false));
+        // An address that the cluster does not list may lead to the same broker as any that it lists.
+        let wanted = if first.broker.is_some() { 2 } else { 3 };
+        if first.response.brokers.len() == 1 {
+            candidates.retain(|addr| first.brokers().all(|only| only.addr != *addr));
+        }
+        let mut candidates = candidates.into_iter().take(ATTEMPTS_MAX);
+        while self.views.len() < wanted {
+            let missing = (wanted - self.views.len()).saturating_sub(self.pending.len());
+            for addr in candidates.by_ref().take(missing) {
+                self.send(addr);
+            }
+            let wait = match candidates.len() {
+                0 => self.wait,
+                _ => NEXT_AFTER,
+            };
+            if !self.receive(self.last_sent + wait).await {
+                match candidates.next() {
+                    Some(addr) => self.send(addr),
+                    None => return,
+                }
+            }
+        }
+    }
+
+    /// Gets the views of all brokers that respond in time. With `insists`, the cluster's members get more time.
+    pub async fn ask_all(&mut self, insists: bool) {
+        loop {
+            for addr in self.candidates(insists) {
+                self.send(addr);
+            }
+            let is_required = insists && self.awaits_member();
+            let wait = if is_required {
+                REQUIRED_WAIT
+            } else {
+                self.wait
+            };
+            if !self.receive(self.last_sent + wait).await {
+                return;
+            }
+        }
+    }
+
+    fn awaits_member(&self) -> bool {
+        let mut listed = self.views.iter().flat_map(View::brokers);
+        listed.any(|broker| self.pending.contains_key(&broker.addr))
+    }
+
+    /// The addresses that were not asked yet: first the listed brokers, in turns, then the client's other addresses.
+    fn candidates(&self, includes_slow: bool) -> Vec<String> {
+        let mut addrs = Vec::from_iter(self.views[0].brokers().map(|broker| broker.addr));
+        addrs.retain(|addr| !self.asked.contains(addr));
+        addrs.sort();
+        let turn = (self.cluster.created.elapsed().as_secs() / TURN.as_secs()) as usize;
+        let start = turn.checked_rem(addrs.len()).unwrap_or(0);
+        addrs.rotate_left(start);
+        let listed = self.views[1..].iter().flat_map(View::brokers);
+        addrs.extend(listed.map(|broker| broker.addr));
+        addrs.extend(self.cluster.addrs());
+        let (state, mut seen) = (self.cluster.lock(), self.asked.clone());
+        addrs.retain(|addr| seen.insert(addr.clone()) && (includes_slow || !state.is_slow(addr)));
+        addrs
+    }
+
+    fn send(&mut self, addr: String) {
+        let slot = self.cluster.slot(&addr, Purpose::General);
+        let (settings, request) = (self.cluster.settings.clone(), Arc::clone(&self.request));
+        let to = addr.clone();
+        let task = self.tasks.spawn(async move {
+            let response = match dial(&slot, &to, &settings).await {
+                Ok(connection) => {
+                    let call = connection.call(&*request, cap::NEWEST, settings.request_timeout);
+                    call.await.ok()
+                }
+                Err(_) => None,
+            };
+            (to, response)
+        });
+        self.last_sent = Instant::now();
+        self.asked.insert(addr.clone());
+        self.pending.insert(addr, task);
+    }
+
+    /// Waits for a request to end. False if none does by the deadline, or none is under way.
+    async fn receive(&mut self, deadline: Instant) -> bool {
+        let Ok(Some(Ok((addr, response)))) = timeout_at(deadline, self.tasks.join_next()).await
+        else {
+            return false;
+        };
+        self.pending.remove(&addr);
+        let cluster_id = &self.views[0].response.cluster_id;
+        if let Some(response) = response.filter(|response| response.cluster_id == *cluster_id) {
+            self.views.push(View::new(addr, response));
+        }
+        true
+    }
+}
+
+impl Drop for Inquiry<'_> {
+    fn drop(&mut self) {
+        self.tasks.detach_all();
+        let late = &mut self.cluster.lock().late;
+        late.retain(|_, request| request.is_pending());
+        for (addr, task) in self.pending.drain() {
+            // The older request ends first, and so lets the broker be asked again.
+            late.entry(addr).or_insert(LateRequest(task));
+        }
+    }
+}
