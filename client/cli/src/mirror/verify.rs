@@ -180,10 +180,7 @@ async fn verify_topic(
                     })
                     .await
             });
-            difference = match response.await {
-                Err(refused) if refused.code == Some(Code::Unimplemented) => String::new(),
-                response => response?.difference,
-            };
+            difference = response.await?.difference;
         }
         if !difference.is_empty() {
             result
@@ -208,10 +205,6 @@ async fn refreshed_status(
     let outcome = match response.await {
         Ok(status) => return Ok((status, Ok(()))),
         Err(refused) if refused.code == Some(Code::FailedPrecondition) => Err(refused.into()),
-        Err(refused) if refused.code == Some(Code::Unimplemented) => {
-            context.out.warn("this broker compares only the records that both sides have: upgrade it before you rely on the result");
-            Ok(())
-        }
         Err(refused) => return Err(refused.into()),
     };
     let mut status = fetch_status(operator, Some(&selection.link))
