@@ -46,6 +46,8 @@ pub struct Link {
 pub struct TopicReport {
     /// False until a round has ended.
     pub is_known: bool,
+    /// One of the source's brokers did not respond.
+    pub is_unconfirmed: bool,
     pub findings: Vec<Finding>,
     pub errors: Vec<String>,
     pub stranded_records: BTreeMap<String, i64>,

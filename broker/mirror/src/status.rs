@@ -187,6 +187,7 @@ fn local_link_status(
                 .unwrap_or(0)
                 .unsigned_abs()
                 .into(),
+            accept_other_schemas: false,
         }),
         source_cluster_id: stored.source_cluster.clone(),
         topics,

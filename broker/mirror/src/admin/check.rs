@@ -1,11 +1,14 @@
 //! Examines a source for what a link would not carry over.
 
+use super::check_schemas::{check_new_link, check_new_patterns};
 use super::check_security::check_security;
 use crate::context::MirrorContext;
 use crate::error::{MirrorError, Result};
 use crate::fetch::describe_unreadable;
 use crate::filter::LinkFilter;
-use crate::source::{FetchLimits, FetchPosition, Source, SourceConnection, SourceTopic};
+use crate::source::{
+    FetchLimits, FetchPosition, Source, SourceConnection, SourceTopic, SourceTopics,
+};
 use crate::status::cluster_status;
 use crate::sync::{TopicSync, finding, is_share_group};
 use logd_base::config::topic::TopicConfig;
@@ -27,6 +30,7 @@ pub async fn check(
     context: &MirrorContext,
     link: &str,
     options: &LinkOptions,
+    accepts_other_schemas: bool,
 ) -> Result<CheckResponse> {
     let (source, filter) = (
         context.connect(link, None).await?,
@@ -44,6 +48,15 @@ pub async fn check(
         source: &source,
     };
     let replicas = Box::pin(check_topics(&sync, options, &filter, &mut response)).await?;
+    let view = context.cluster.view();
+    if !accepts_other_schemas {
+        let checked = match view.mirrors.by_name.get(link) {
+            Some(stored) => Box::pin(check_new_patterns(context, link, stored, &filter)).await,
+            None => Box::pin(check_new_link(context, &source, &filter)).await,
+        };
+        let blocker = checked.err().map(|why| finding(true, "schemas", why));
+        response.findings.extend(blocker);
+    }
     Box::pin(check_space(
         &source.client.admin(),
         &replicas,
@@ -141,7 +154,10 @@ async fn check_topics(
         BTreeMap::new(),
         BTreeMap::new(),
     );
-    let mut found = sync.source.topics(None).await?.0;
+    let (SourceTopics(mut found), doubt) = sync.source.survey_topics().await?;
+    response
+        .findings
+        .extend(doubt.map(|why| finding(true, "source", why)));
     for name in found.keys() {
         response.findings.extend(
             filter

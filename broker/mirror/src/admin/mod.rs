@@ -3,6 +3,7 @@
 mod acknowledge;
 mod change;
 mod check;
+mod check_schemas;
 mod check_security;
 mod refresh;
 mod verify;
@@ -119,7 +120,9 @@ async fn probe_peers(context: &MirrorContext, spec: &LinkSpec, cluster_id: &str)
 impl Mirror for MirrorAdmin {
     async fn check(&self, request: Request<LinkSpec>) -> RpcResult<api::CheckResponse> {
         let (context, spec) = self.authorize(request, Alter)?;
-        let mut response = Box::pin(check::check(&context, &spec.name, &options(&spec)?)).await?;
+        let options = options(&spec)?;
+        let check = check::check(&context, &spec.name, &options, spec.accept_other_schemas);
+        let mut response = Box::pin(check).await?;
         let failures = probe_peers(&context, &spec, &response.source_cluster_id).await;
         response.findings.extend(
             failures
@@ -152,7 +155,12 @@ impl Mirror for MirrorAdmin {
         let here = |error| {
             Status::failed_precondition(format!("broker {}: {error}", context.cluster.node_id()))
         };
-        let cluster_id = source.map_err(here)?.cluster_id;
+        let source = source.map_err(here)?;
+        if !spec.accept_other_schemas && find_link(&view, &spec.name).is_err() {
+            let filter = LinkFilter::new(&options)?;
+            Box::pin(check_schemas::check_new_link(&context, &source, &filter)).await?;
+        }
+        let cluster_id = source.cluster_id;
         let failures = probe_peers(&context, &spec, &cluster_id).await;
         if !failures.is_empty() {
             return Err(Status::failed_precondition(failures.join("; ")));
@@ -177,9 +185,9 @@ impl Mirror for MirrorAdmin {
     async fn alter(&self, request: Request<api::AlterRequest>) -> RpcResult<api::AlterResponse> {
         let (context, request) = self.authorize(request, Alter)?;
         context.cluster.metadata.catch_up().await;
-        let old = find_link(&context.cluster.view(), &request.link)?
-            .options
-            .clone();
+        let link = find_link(&context.cluster.view(), &request.link)?.clone();
+        let old = link.options.clone();
+        let selects = request.topics.is_some() || request.exclude_topics.is_some();
         let options = LinkOptions {
             topics: request.topics.unwrap_or(old.topics),
             exclude_topics: request.exclude_topics.unwrap_or(old.exclude_topics),
@@ -187,7 +195,11 @@ impl Mirror for MirrorAdmin {
             bytes_per_second: request.bytes_per_second.unwrap_or(old.bytes_per_second),
             ..old
         };
-        LinkFilter::new(&options)?;
+        let filter = LinkFilter::new(&options)?;
+        if selects && !request.accept_other_schemas {
+            let check = check_schemas::check_new_patterns(&context, &request.link, &link, &filter);
+            Box::pin(check).await?;
+        }
         context
             .propose(MirrorCommand::AlterLink {
                 name: request.link,

@@ -140,11 +140,19 @@ impl StatusRefresh<'_> {
         let (source, found) = self.connect().await?;
         Box::pin(self.sync(&source, &found, &mut status, RoundPurpose::Promotion)).await?;
         let before = status.topics.clone();
-        set_source_ends(
-            &mut status.topics,
-            &before,
-            &self.ends(&source, &found, &before).await?,
-        );
+        let ends = self.ends(&source, &found, &before).await?;
+        set_source_ends(&mut status.topics, &before, &ends);
+        // An end counts only if its broker still led the partition after it gave it.
+        let after = source.confirmed_topics().await?;
+        for topic in before.iter().filter(|topic| fetches(topic)) {
+            if found.0.get(&topic.name) != after.0.get(&topic.name) {
+                let why = "its leaders or partitions on the source have just changed";
+                let subject = format!("topic {}", topic.name);
+                status
+                    .findings
+                    .push(ObstacleKind::Waiting.typed_finding(subject, why));
+            }
+        }
         Ok(status)
     }
 
@@ -157,7 +165,7 @@ impl StatusRefresh<'_> {
                 Some(&find_link(&view, self.link)?.source_cluster),
             )
             .await?;
-        let found = source.topics(None).await?;
+        let found = source.confirmed_topics().await?;
         Ok((source, found))
     }
 

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A deposed leader that is cut off from its controller reports no error, so leaders are also looked up periodically.
-const METADATA_AGE_MAX: Duration = Duration::from_secs(15);
+const METADATA_AGE_MAX: Duration = Duration::from_secs(5);
 
 pub async fn run(context: Arc<MirrorContext>, link: Arc<Link>) {
     let (mut running, mut fetchers) = (JoinSet::new(), BTreeMap::<i32, AbortHandle>::new());

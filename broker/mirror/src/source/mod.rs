@@ -1,6 +1,8 @@
 //! A link's source cluster. Nothing here writes to it.
 //!
 //! An address can lead to another cluster at any time, so each metadata response and each new connection is checked.
+//! A broker that is cut off from its controller responds from its old state, so whatever vouches for a link's
+//! completeness asks every broker.
 
 mod connection;
 mod session;
@@ -10,20 +12,22 @@ pub use session::{FetchPosition, PartitionName};
 
 use crate::error::{MirrorError, Result};
 use logd_client_core::raw::{self, RawConnection};
-use logd_client_core::{Client, ClientBuilder, OffsetAt, RetryPolicy};
+use logd_client_core::{BrokerInfo, Client, ClientBuilder, OffsetAt, RetryPolicy};
 use logd_cluster::MIRROR_CLIENT_ID;
 use logd_proto::messages::{MetadataRequest, MetadataResponse};
 use logd_proto::{ErrorCode, Uuid, message};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Every caller tries again by itself, and reports the failure meanwhile.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceTopic {
     pub id: Uuid,
     /// By partition.
@@ -130,9 +134,37 @@ impl Source {
         }
     }
 
-    /// The named topics, or all that the link's user may describe.
+    /// The named topics, or all that the link's user may describe, as two brokers see them.
     pub async fn topics(&self, names: Option<&[&str]>) -> Result<SourceTopics> {
         let response = Box::pin(raw::metadata(&self.client, names)).await?;
+        self.topics_of(response)
+    }
+
+    /// All topics that any broker has, and the reason if that may not be everything.
+    pub async fn survey_topics(&self) -> Result<(SourceTopics, Option<String>)> {
+        let (response, unheard) = Box::pin(raw::metadata_of_all(&self.client, None)).await?;
+        Ok((self.topics_of(response)?, describe_unheard(&unheard)))
+    }
+
+    /// As [`Self::survey_topics`], but every broker must respond.
+    pub async fn confirmed_topics(&self) -> Result<SourceTopics> {
+        self.topics_of(self.confirmed_metadata(None).await?)
+    }
+
+    async fn confirmed_metadata(&self, names: Option<&[&str]>) -> Result<MetadataResponse> {
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        loop {
+            let (response, unheard) = Box::pin(raw::metadata_of_all(&self.client, names)).await?;
+            self.check_cluster(&response)?;
+            match describe_unheard(&unheard) {
+                None => return Ok(response),
+                Some(why) if Instant::now() >= deadline => return Err(MirrorError::Retriable(why)),
+                Some(_) => sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    fn topics_of(&self, response: MetadataResponse) -> Result<SourceTopics> {
         self.check_cluster(&response)?;
         let topics = response.topics.into_iter().filter_map(|topic| {
             let leaders = topic.partitions.iter();
@@ -157,13 +189,17 @@ impl Source {
         Ok(SourceTopics(topics.collect()))
     }
 
-    /// Whether the source says that the topic does not exist. A denial says nothing.
+    /// Whether every broker says that the topic does not exist. A denial says nothing.
     pub async fn lacks_topic(&self, name: &str) -> Result<bool> {
-        let response = Box::pin(raw::metadata(&self.client, Some(&[name]))).await?;
+        let response = self.confirmed_metadata(Some(&[name])).await?;
+        Ok(id_of(&response) == Ok(None))
+    }
+
+    /// `None` if no broker that responds has the topic. The inner error is the source's refusal to tell.
+    pub async fn topic_id(&self, name: &str) -> Result<Result<Option<Uuid>>> {
+        let (response, _) = Box::pin(raw::metadata_of_all(&self.client, Some(&[name]))).await?;
         self.check_cluster(&response)?;
-        Ok(response.topics.iter().any(|topic| {
-            ErrorCode::from_code(topic.error_code) == ErrorCode::UnknownTopicOrPartition
-        }))
+        Ok(id_of(&response))
     }
 
     /// A partition is absent if it has no record that is late enough.
@@ -192,4 +228,20 @@ impl Source {
         self.check_cluster(&connection.call(&request, i16::MAX).await?)?;
         Ok(SourceConnection::new(connection))
     }
+}
+
+/// For the response about one topic.
+fn id_of(response: &MetadataResponse) -> Result<Option<Uuid>> {
+    let topic = response.topics.first().ok_or_else(MirrorError::missing)?;
+    match ErrorCode::from_code(topic.error_code) {
+        ErrorCode::UnknownTopicOrPartition => Ok(None),
+        _ => MirrorError::check(topic.error_code).map(|()| Some(topic.topic_id)),
+    }
+}
+
+fn describe_unheard(brokers: &[BrokerInfo]) -> Option<String> {
+    let BrokerInfo { id, addr } = brokers.first()?;
+    Some(format!(
+        "no response from the source's broker {id} at {addr}, which may know newer leaders or topics: make it reachable, or wait until the source has fenced it"
+    ))
 }

@@ -64,6 +64,9 @@ async fn sync_topics(context: &MirrorContext, link: &Link) {
         let mut pause = context.config.topic_sync_interval;
         match round.await {
             Ok(mut report) => {
+                if report.is_unconfirmed {
+                    pause = pause.min(RETRY_INTERVAL);
+                }
                 let mut known = link.topic_report.lock();
                 if !report.errors.is_empty() && report.stranded_records.is_empty() {
                     report.stranded_records = std::mem::take(&mut known.stranded_records);

@@ -86,8 +86,12 @@ pub struct TopicSync<'a> {
 
 impl TopicSync<'_> {
     pub async fn round(&self) -> Result<TopicReport> {
-        let found = self.source.topics(None).await?;
+        let (found, doubt) = self.source.survey_topics().await?;
         let (view, mut report) = (self.context.cluster.view(), TopicReport::default());
+        report.is_unconfirmed = doubt.is_some();
+        report
+            .findings
+            .extend(doubt.map(|why| ObstacleKind::Unknown.typed_finding("source", why)));
         let link = find_link(&view, self.link)?;
         let filter = LinkFilter::new(&link.options)?;
         for (name, source) in &found.0 {

@@ -94,7 +94,11 @@ impl Target {
     }
 
     pub fn write_file(&self, source: SocketAddr, properties: &str) {
-        let path = self.config_dir.path().join(format!("{LINK}.properties"));
+        self.write_file_of(LINK, source, properties);
+    }
+
+    pub fn write_file_of(&self, link: &str, source: SocketAddr, properties: &str) {
+        let path = self.config_dir.path().join(format!("{link}.properties"));
         std::fs::write(path, format!("bootstrap.servers={source}\n{properties}")).expect("written");
     }
 

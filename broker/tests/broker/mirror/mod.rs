@@ -2,10 +2,12 @@
 
 mod completeness;
 mod copying;
+mod deposed;
 mod failures;
 pub mod fixture;
 #[cfg(feature = "tiered")]
 mod gaps;
 mod lifecycle;
 mod proxy;
+mod schemas;
 mod security;

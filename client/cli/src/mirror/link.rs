@@ -42,6 +42,9 @@ pub struct Spec {
     /// Replicas of each mirror partition [default: this cluster's]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=32767))]
     replication_factor: Option<u32>,
+    /// Mirror although this cluster has other schemas than the source, with which the records would be read
+    #[arg(long)]
+    accept_other_schemas: bool,
 }
 
 impl From<Spec> for api::LinkSpec {
@@ -54,6 +57,7 @@ impl From<Spec> for api::LinkSpec {
             bytes_per_second: spec.throttle.unwrap_or(0),
             from_timestamp: spec.from,
             replication_factor: spec.replication_factor.unwrap_or(0),
+            accept_other_schemas: spec.accept_other_schemas,
         }
     }
 }
@@ -76,6 +80,9 @@ pub struct AlterOptions {
     /// Bytes per second that each broker may fetch, such as 50MiB; 0 for unlimited
     #[arg(long, value_name = "RATE", value_parser = rate, group = "change")]
     throttle: Option<u64>,
+    /// Add topics although this cluster has other schemas than the source, with which the records would be read
+    #[arg(long)]
+    accept_other_schemas: bool,
 }
 
 fn rate(text: &str) -> Result<u64, &'static str> {
@@ -173,8 +180,12 @@ pub async fn alter(
         exclude_topics: options.exclude_topics,
         groups: options.groups,
         bytes_per_second: options.throttle,
+        accept_other_schemas: options.accept_other_schemas,
     };
-    let response = operator.ask_mirror("mirror alter", None, |mut client| async move {
+    // New patterns can make the broker ask the source.
+    let selects = request.topics.is_some() || request.exclude_topics.is_some();
+    let timeout = selects.then(|| context.timeout_or(SOURCE_TIMEOUT));
+    let response = operator.ask_mirror("mirror alter", timeout, |mut client| async move {
         client.alter(request).await
     });
     response.await?;
