@@ -45,5 +45,5 @@ pub use shard::{
     Content, Encoded, LogPosition, LogRecord, Millis, Producer, Shard, ShardFactory, Write,
     WriteError,
 };
-pub use spec::{ClientAccess, CorruptionPolicy, RefusalPolicy, ServiceSpec, StandbyPolicy};
+pub use spec::{ClientAccess, RefusalPolicy, ServiceSpec, StandbyPolicy};
 pub use timers::Timers;

@@ -5,7 +5,7 @@
 
 use crate::log::{Lease, ReadError, StateLog};
 use crate::shard::{LogPosition, LogRecord, Shard};
-use crate::spec::{CorruptionPolicy, ServiceSpec, StandbyPolicy};
+use crate::spec::{ServiceSpec, StandbyPolicy};
 use bytes::Bytes;
 use logd_proto::record_batch::{BatchHeader, Marker, Records, verify_checksum};
 use logd_replication::partition::ReplayCursor;
@@ -168,8 +168,8 @@ impl<S: Shard> Replay<'_, S> {
         Ok(())
     }
 
-    /// Applies a batch's records from offset `from` on, and counts them in `replayed`. The policy
-    /// applies to single records. A batch whose framing is broken always fails the load.
+    /// Applies a batch's records from offset `from` on, and counts them in `replayed`. An unreadable
+    /// record fails the load: without it, a committed offset or a transaction's outcome would revert.
     async fn replay_batch(
         &mut self,
         header: &BatchHeader,
@@ -177,23 +177,16 @@ impl<S: Shard> Replay<'_, S> {
         from: i64,
         replayed: &mut usize,
     ) -> Result<(), LoadError> {
-        let policy = self.spec.on_corrupt_record;
-        let unreadable = |offset, why: String| match policy {
-            CorruptionPolicy::RefuseToLoad => Err(LoadError::Corrupt { offset, why }),
-            CorruptionPolicy::Skip => {
-                tracing::warn!(offset, why, "skipped an unreadable record");
-                Ok(())
-            }
-        };
         let offset = header.base_offset;
         let broken = |why: String| LoadError::Corrupt { offset, why };
-        if policy == CorruptionPolicy::RefuseToLoad {
-            verify_checksum(batch, header).map_err(|why| broken(why.to_string()))?;
+        verify_checksum(batch, header).map_err(|why| broken(why.to_string()))?;
+        // Compaction keeps the header of a producer's last batch, which may have been a marker.
+        if header.record_count == 0 {
+            return Ok(());
         }
         if header.attributes.is_control() {
-            let Some(marker) = Marker::read(batch) else {
-                return unreadable(offset, "it is not a transaction marker".into());
-            };
+            let marker = Marker::read(batch);
+            let marker = marker.ok_or_else(|| broken("it is not a transaction marker".into()))?;
             self.shard.replay_marker(header.producer_id, marker.commits);
             return Ok(());
         }
@@ -217,7 +210,8 @@ impl<S: Shard> Replay<'_, S> {
                     transaction: header.attributes.is_transactional().then_some(producer),
                 }),
             };
-            outcome.or_else(|why| unreadable(record.offset, why))?;
+            let offset = record.offset;
+            outcome.map_err(|why| LoadError::Corrupt { offset, why })?;
             *replayed += 1;
             if replayed.is_multiple_of(RECORDS_PER_YIELD) {
                 self.cursor.advance(record.offset + 1);

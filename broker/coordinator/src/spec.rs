@@ -3,15 +3,6 @@
 use logd_base::config::start::Config;
 use logd_cluster::{FeatureLevel, NewTopic};
 
-/// What an unreadable record does to a load.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CorruptionPolicy {
-    /// Log the record and skip it, so that one key does not take the others out of service.
-    Skip,
-    /// Serve nothing from the partition. For state that must not vanish, such as locks and ACLs.
-    RefuseToLoad,
-}
-
 /// What a refused append does to the writes behind it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalPolicy {
@@ -50,7 +41,6 @@ pub struct ServiceSpec {
     /// Below this level the runtime neither creates the topic nor forwards requests.
     pub feature_level: FeatureLevel,
     pub client_access: ClientAccess,
-    pub on_corrupt_record: CorruptionPolicy,
     pub on_refused_write: RefusalPolicy,
     /// How many writes and messages a shard may accumulate behind its in-flight append. Further
     /// messages wait in the bounded mailbox.

@@ -15,7 +15,6 @@ pub(super) const SPEC: ServiceSpec = ServiceSpec {
     partitions: |_| 1,
     feature_level: BUILD,
     client_access: ClientAccess::Readable,
-    on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     on_refused_write: RefusalPolicy::FailAllPending,
     backlog_max: 100,
     standby: StandbyPolicy::Cold,
@@ -291,22 +290,29 @@ async fn a_load_that_stops_below_the_high_watermark_is_not_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_corruption_policy_decides_whether_a_shard_loads() {
-    for (on_corrupt_record, expected) in [
-        (CorruptionPolicy::Skip, Ok(2)),
-        (
-            CorruptionPolicy::RefuseToLoad,
-            Err(CoordinatorError::CorruptLog),
-        ),
-    ] {
-        let list = Fixture::new(ServiceSpec {
-            on_corrupt_record,
-            ..SPEC
-        });
-        join_all(["a", CORRUPT, "b"].map(|value| list.push(value))).await;
-        list.log.lead(2);
-        assert_eq!(list.positions().await.map(|all| all.len()), expected);
-    }
+async fn a_shard_with_an_unreadable_record_does_not_load() {
+    let list = Fixture::new(SPEC);
+    join_all(["a", CORRUPT, "b"].map(|value| list.push(value))).await;
+    list.log.lead(2);
+    assert_eq!(list.positions().await, Err(CoordinatorError::CorruptLog));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_marker_that_compaction_has_emptied_is_not_corrupt() {
+    use logd_proto::record_batch::{BatchHeader, Marker, emptied};
+    let list = Fixture::new(SPEC);
+    list.push("a").await.unwrap();
+    let marker = Marker {
+        commits: true,
+        coordinator_epoch: 0,
+    };
+    let marker = BatchHeader::parse(&marker.batch((7, 0), 0).unwrap()).unwrap();
+    let appended = list
+        .log
+        .append(1, emptied(&marker).unwrap(), WriteClass::Essential);
+    appended.await.unwrap();
+    list.log.lead(2);
+    assert_eq!(list.positions().await.map(|all| all.len()), Ok(1));
 }
 
 #[tokio::test(start_paused = true)]

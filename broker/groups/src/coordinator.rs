@@ -11,8 +11,8 @@ use std::time::Duration;
 use logd_base::metrics;
 use logd_cluster::FeatureLevel;
 use logd_coordinator::{
-    ClientAccess, CoordinatorError, CorruptionPolicy, PendingResponse, RefusalPolicy,
-    RegistrationError, Runtime, Service, ServiceSpec, StandbyPolicy, TopicInfo,
+    ClientAccess, CoordinatorError, PendingResponse, RefusalPolicy, RegistrationError, Runtime,
+    Service, ServiceSpec, StandbyPolicy, TopicInfo,
 };
 use logd_replication::partition::MarkerRequest;
 
@@ -30,7 +30,6 @@ const SPEC: ServiceSpec = ServiceSpec {
     partitions: |config| config.topics.offsets_partitions,
     feature_level: FeatureLevel::FIRST,
     client_access: ClientAccess::Readable,
-    on_corrupt_record: CorruptionPolicy::Skip,
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 65_536,
     standby: StandbyPolicy::Cold,

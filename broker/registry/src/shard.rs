@@ -9,9 +9,9 @@ use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_base::metrics::{SchemaRegistryUsage, set_schema_registry_usage};
 use logd_cluster::{ClusterState, FeatureLevel, TopicId, View};
 use logd_coordinator::{
-    ClientAccess, Content, CorruptionPolicy, Encoded, LogPosition, LogRecord, Millis,
-    ProtobufCodec, RefusalPolicy, Responder, RoutedRequest, ServiceSpec, Shard, ShardFactory,
-    StandbyPolicy, Write, WriteClass, WriteError,
+    ClientAccess, Content, Encoded, LogPosition, LogRecord, Millis, ProtobufCodec, RefusalPolicy,
+    Responder, RoutedRequest, ServiceSpec, Shard, ShardFactory, StandbyPolicy, Write, WriteClass,
+    WriteError,
 };
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,7 +22,6 @@ pub const SPEC: ServiceSpec = ServiceSpec {
     partitions: |_| 1,
     feature_level: FeatureLevel::SCHEMA_REGISTRY,
     client_access: ClientAccess::Private,
-    on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     on_refused_write: RefusalPolicy::FailAllPending,
     backlog_max: 65_536,
     standby: StandbyPolicy::Warm,

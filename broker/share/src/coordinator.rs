@@ -11,8 +11,8 @@ use crate::shard::{GroupPosition, ListedGroup, Message, ShareShardFactory};
 use logd_base::config::replication::SHARE_STATE_TOPIC;
 use logd_cluster::FeatureLevel;
 use logd_coordinator::{
-    ClientAccess, CoordinatorError, CorruptionPolicy, ProtobufCodec, RefusalPolicy,
-    RegistrationError, Responder, RoutedRequest, Runtime, Service, ServiceSpec, StandbyPolicy,
+    ClientAccess, CoordinatorError, ProtobufCodec, RefusalPolicy, RegistrationError, Responder,
+    RoutedRequest, Runtime, Service, ServiceSpec, StandbyPolicy,
 };
 use logd_proto::{ErrorCode, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,8 +25,6 @@ const SPEC: ServiceSpec = ServiceSpec {
     partitions: |config| config.topics.offsets_partitions,
     feature_level: FeatureLevel::SHARE_GROUPS,
     client_access: ClientAccess::Private,
-    // A partition without its record would start again at `latest`.
-    on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 65_536,
     standby: StandbyPolicy::Cold,

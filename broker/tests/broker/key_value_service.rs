@@ -22,7 +22,6 @@ pub const SPEC: ServiceSpec = ServiceSpec {
     partitions: |_| 4,
     feature_level: BUILD,
     client_access: ClientAccess::Readable,
-    on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 1_000,
     standby: StandbyPolicy::Cold,

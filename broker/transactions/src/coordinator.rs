@@ -13,9 +13,8 @@ use futures_util::future::{BoxFuture, FutureExt};
 use logd_base::metrics;
 use logd_cluster::FeatureLevel;
 use logd_coordinator::{
-    ClientAccess, CoordinatorError, CorruptionPolicy, Lease, Producer, RefusalPolicy,
-    RegistrationError, Route, Runtime, Service, ServiceSpec, ShardFactory, StandbyPolicy,
-    TopicInfo,
+    ClientAccess, CoordinatorError, Lease, Producer, RefusalPolicy, RegistrationError, Route,
+    Runtime, Service, ServiceSpec, ShardFactory, StandbyPolicy, TopicInfo,
 };
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
@@ -30,7 +29,6 @@ const SPEC: ServiceSpec = ServiceSpec {
     partitions: |config| config.topics.transactions_partitions,
     feature_level: FeatureLevel::TRANSACTIONS,
     client_access: ClientAccess::Readable,
-    on_corrupt_record: CorruptionPolicy::Skip,
     // Each transactional id has at most one write pending.
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 65_536,

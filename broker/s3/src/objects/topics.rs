@@ -2,9 +2,7 @@
 
 use crate::store::{StoreError, StoreResult};
 use logd_cluster::{Cluster, FeatureLevel};
-use logd_coordinator::{
-    ClientAccess, CorruptionPolicy, Host, RefusalPolicy, ServiceSpec, StandbyPolicy, TopicInfo,
-};
+use logd_coordinator::{ClientAccess, Host, RefusalPolicy, ServiceSpec, StandbyPolicy, TopicInfo};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -23,7 +21,6 @@ pub(super) const INDEX: ServiceSpec = ServiceSpec {
     partitions: |_| 4,
     feature_level: FeatureLevel::OBJECTS,
     client_access: ClientAccess::Private,
-    on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     on_refused_write: RefusalPolicy::FailAllPending,
     backlog_max: 4096,
     standby: StandbyPolicy::Warm,

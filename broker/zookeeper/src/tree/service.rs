@@ -9,8 +9,8 @@ use super::settings::TreeSettings;
 use super::shard::TreeFactory;
 use logd_cluster::FeatureLevel;
 use logd_coordinator::{
-    ClientAccess, CoordinatorError, CorruptionPolicy, PartitionLeader, RefusalPolicy,
-    RegistrationError, Runtime, Service, ServiceSpec, StandbyPolicy, TopicInfo,
+    ClientAccess, CoordinatorError, PartitionLeader, RefusalPolicy, RegistrationError, Runtime,
+    Service, ServiceSpec, StandbyPolicy, TopicInfo,
 };
 use logd_proto::zookeeper::ConnectRequest;
 use parking_lot::Mutex;
@@ -24,7 +24,6 @@ pub const SPEC: ServiceSpec = ServiceSpec {
     partitions: |_| 1,
     feature_level: FeatureLevel::TREE,
     client_access: ClientAccess::Private,
-    on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     // The shard hands over one write at a time, and rolls back the others itself.
     on_refused_write: RefusalPolicy::FailBatch,
     // Each connection has its own flow control. A limit here would stop pings during a slow append.
