@@ -105,7 +105,7 @@ async fn crowd(options: &Options, target: &Target) -> Result<(usize, f64)> {
 
 fn login(options: &Options) -> Result<Option<Login>> {
     let first_line = |file: &PathBuf| {
-        let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
+        let text = logd_text::read_text(file).with_context(|| file.display().to_string())?;
         anyhow::Ok(text.lines().next().unwrap_or_default().to_owned())
     };
     if let Some(file) = &options.token_file {

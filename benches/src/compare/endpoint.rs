@@ -26,7 +26,7 @@ impl Endpoint {
 
     /// Applies a file of librdkafka's security properties.
     pub fn secure(&mut self, path: &Path) -> Result<()> {
-        *self = Self::secured(&self.bootstrap, parse(&std::fs::read_to_string(path)?)?)?;
+        *self = Self::secured(&self.bootstrap, parse(&logd_text::read_text(path)?)?)?;
         Ok(())
     }
 
@@ -79,7 +79,7 @@ fn parse(text: &str) -> Result<Vec<(String, String)>> {
             .any(|p| key.starts_with(p))
     };
     let mut properties = Vec::new();
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let lines = text.lines().map(str::trim);
     for (line, number) in lines.zip(1..) {
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn values_are_literal() {
-        let properties = parse("\u{feff}# login\r\n\r\nsasl.password = a=\\b#\r\n").unwrap();
+        let properties = parse("# login\r\n\r\nsasl.password = a=\\b#\r\n").unwrap();
         assert_eq!(
             properties,
             [("sasl.password".to_owned(), "a=\\b#".to_owned())]

@@ -167,8 +167,8 @@ impl CpuShortage {
 impl Results {
     pub fn load(path: &Path) -> Result<Self> {
         let name = path.display();
-        let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {name}"))?;
-        serde_json::from_str(text.trim_start_matches('\u{feff}'))
+        let text = logd_text::read_text(path).with_context(|| format!("cannot read {name}"))?;
+        serde_json::from_str(&text)
             .with_context(|| format!("{name} is not a results.json of `logd-bench compare`"))
     }
 

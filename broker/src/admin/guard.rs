@@ -7,9 +7,9 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::digest::{SHA256, digest};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::{fs, io};
 
 #[derive(Debug, Clone, Default)]
 pub struct Guard {
@@ -33,7 +33,7 @@ impl Guard {
 /// # Errors
 /// If the file cannot be read, or is empty: then nobody could show its token.
 pub fn read_token(path: &Path) -> io::Result<String> {
-    let token = fs::read_to_string(path)?.trim().to_owned();
+    let token = logd_text::read_text(path)?.trim().to_owned();
     match token.is_empty() {
         true => Err(io::Error::other(
             "it is empty: write a token into it, for example from `openssl rand -hex 32`",
@@ -107,10 +107,10 @@ mod tests {
     #[test]
     fn a_token_file_without_a_token_is_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(file.path(), " \n").unwrap();
+        std::fs::write(file.path(), " \n").unwrap();
         let why = read_token(file.path()).unwrap_err().to_string();
         assert!(why.contains("write a token into it"), "{why}");
-        fs::write(file.path(), "secret\n").unwrap();
+        std::fs::write(file.path(), "\u{feff}secret\r\n").unwrap();
         assert_eq!(read_token(file.path()).unwrap(), "secret");
     }
 }

@@ -208,15 +208,14 @@ fn needs_token() -> Failure {
 
 fn token_file_login(file: &Path) -> Result<Login, Failure> {
     let name = format!("token file {}", file.display());
-    let first = std::fs::read_to_string(file).map_err(|error| Failure::io(&name, &error))?;
-    let without_bom = |text: &str| text.trim_start_matches('\u{feff}').to_owned();
+    let first = logd_text::read_text(file).map_err(|error| Failure::io(&name, &error))?;
     // A pipe, as from `<(command)`, can be read only once.
     if !file.is_file() {
-        return Ok(Login::token(&without_bom(&first)));
+        return Ok(Login::token(&first));
     }
     let file = file.to_owned();
     Ok(Login::token_provider(move || {
-        let token = std::fs::read_to_string(&file).map(|text| without_bom(&text));
+        let token = logd_text::read_text(&file);
         std::future::ready(token.map_err(|error| format!("{name}: {error}")))
     }))
 }

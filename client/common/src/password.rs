@@ -2,10 +2,11 @@
 //!
 //! Promise: what is typed is not shown, and the terminal is as before afterwards, also after Ctrl-C.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::Path;
 
+use logd_crypto::Secret;
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
 };
@@ -18,11 +19,9 @@ const TYPED_BYTES_MAX: usize = 4096;
 /// A file's first line, without its end.
 pub fn from_file(path: &Path) -> Result<Vec<u8>, Failure> {
     let name = path.display();
-    let text =
-        fs::read(path).map_err(|error| Failure::io(&format!("password file {name}"), &error))?;
-    let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let line = line.strip_suffix(b"\r").unwrap_or(line);
-    match line {
+    let line = Secret::read(path)
+        .map_err(|error| Failure::io(&format!("password file {name}"), &error))?;
+    match line.expose().as_bytes() {
         [] => Err(Failure::usage(format!(
             "password file {name}: its first line is empty"
         ))),
@@ -82,10 +81,11 @@ mod tests {
         for (text, password) in [
             ("secret", Some("secret")),
             (" two words \r\nmore\n", Some(" two words ")),
+            ("\u{feff}secret\r\n", Some("secret")),
             ("\nsecret\n", None),
             ("", None),
         ] {
-            fs::write(&file, text).unwrap();
+            std::fs::write(&file, text).unwrap();
             let read = from_file(&file).ok();
             assert_eq!(read.as_deref(), password.map(str::as_bytes), "{text:?}");
         }

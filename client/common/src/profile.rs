@@ -66,7 +66,7 @@ impl Profile {
         let settings = std::env::var_os("XDG_CONFIG_HOME").filter(|folder| !folder.is_empty());
         let settings = settings.map_or_else(|| home.join(".config"), PathBuf::from);
         let file = settings.join("logctl/profiles");
-        let text = std::fs::read_to_string(&file);
+        let text = logd_text::read_text(&file);
         let text = text.map_err(|error| {
             let failure = Failure::io(&format!("profile {name:?}: {}", file.display()), &error);
             failure.hint("the file has one section per profile: [NAME], then brokers = [\"HOST:PORT\"], tls, user, \

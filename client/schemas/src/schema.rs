@@ -1,7 +1,7 @@
 //! The text of a schema, and of those that it refers to.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, one_line};
@@ -94,15 +94,6 @@ impl Schema {
     }
 }
 
-/// Without the byte order mark that editors on Windows add.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    let mut file = File::open(path)?.take(SCHEMA_BYTES_MAX as u64 + 1);
-    file.read_to_end(&mut bytes)?;
-    if bytes.len() > SCHEMA_BYTES_MAX {
-        let why = format!("it is larger than {} MiB", SCHEMA_BYTES_MAX >> 20);
-        return Err(io::Error::other(why));
-    }
-    let text = str::from_utf8(&bytes).map_err(|_| io::Error::other("it is not UTF-8 text"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    logd_text::Text::read(File::open(path)?, SCHEMA_BYTES_MAX as u64)?.checked()
 }

@@ -4,6 +4,7 @@
 //! the file that was read, whose name the caller puts in front. No error repeats a byte of a key.
 //! Invariant: pure. Not here: reading files, and whether a certificate is good for anything.
 
+use logd_text::Text;
 use rustls_pki_types::pem::{Error, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -71,19 +72,19 @@ fn but(found: &[String]) -> String {
 /// # Errors
 /// If there is none, or one that is damaged or would be skipped.
 pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    let pem = without_mark(pem);
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let text = Text::decode(pem).lossy();
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match found {
-        Ok(found) if found.is_empty() => Err(instead(pem, "certificate")),
-        Ok(found) => check_none_skipped(pem).map(|()| found),
+        Ok(found) if found.is_empty() => Err(instead(pem, &text, "certificate")),
+        Ok(found) => check_none_skipped(&text).map(|()| found),
         Err(error) => Err(damaged(&error)),
     }
 }
 
 /// The parser takes misplaced markers for comments, and ignores unknown labels. Such a file is refused rather than
 /// repaired, because a repair would trust a CA that was not trusted before.
-fn check_none_skipped(pem: &[u8]) -> Result<(), PemError> {
-    let text = String::from_utf8_lossy(pem).replace("\r\n", "\n");
+fn check_none_skipped(pem: &str) -> Result<(), PemError> {
+    let text = pem.replace("\r\n", "\n");
     let mut in_section = false;
     for (text, line) in text.split(['\n', '\r']).zip(1..) {
         if let Some(why) = skip_reason(text, in_section) {
@@ -121,23 +122,14 @@ fn skip_reason(line: &str, in_section: bool) -> Option<&'static str> {
 /// # Errors
 /// If there is none that can be read without a password.
 pub fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
-    let pem = without_mark(pem);
-    match PrivateKeyDer::from_pem_slice(pem) {
+    let text = Text::decode(pem).lossy();
+    match PrivateKeyDer::from_pem_slice(text.as_bytes()) {
         Ok(key) => Ok(key),
         // The older formats have a heading of their own between the lines.
-        Err(_) if contains(pem, b"Proc-Type: 4,ENCRYPTED") => Err(PemError::EncryptedKey),
-        Err(Error::NoItemsFound) => Err(instead(pem, "private key")),
+        Err(_) if text.contains("Proc-Type: 4,ENCRYPTED") => Err(PemError::EncryptedKey),
+        Err(Error::NoItemsFound) => Err(instead(pem, &text, "private key")),
         Err(error) => Err(damaged(&error)),
     }
-}
-
-/// Windows' editors put a byte order mark in front.
-fn without_mark(pem: &[u8]) -> &[u8] {
-    pem.strip_prefix(b"\xef\xbb\xbf").unwrap_or(pem)
-}
-
-fn contains(text: &[u8], part: &[u8]) -> bool {
-    text.windows(part.len()).any(|at| at == part)
 }
 
 fn damaged(error: &Error) -> PemError {
@@ -149,7 +141,7 @@ fn damaged(error: &Error) -> PemError {
 }
 
 /// What a file is that has not what was wanted.
-fn instead(file: &[u8], wanted: &'static str) -> PemError {
+fn instead(file: &[u8], text: &str, wanted: &'static str) -> PemError {
     const ENCRYPTED: &str = "ENCRYPTED PRIVATE KEY";
     match (file, inside(file)) {
         ([], _) => PemError::Empty,
@@ -160,7 +152,7 @@ fn instead(file: &[u8], wanted: &'static str) -> PemError {
         (_, Some([0x02, 0x01, 0x00 | 0x01, ..] | [0x30, _, 0x06, ..])) => PemError::DerKey,
         (_, Some([0x30, 0x81 | 0x82, ..])) => PemError::DerCertificate,
         _ => {
-            let found = headings(file);
+            let found = headings(text.as_bytes());
             match found.iter().any(|heading| heading == ENCRYPTED) {
                 true if wanted == "private key" => PemError::EncryptedKey,
                 _ => PemError::Missing { wanted, found },
@@ -215,6 +207,18 @@ mod tests {
         );
         let found = certificates(file.as_bytes()).unwrap();
         assert_eq!(found, [vec![0x30, 0].into(), vec![0x30, 1, 0].into()]);
+    }
+
+    #[test]
+    fn a_file_may_be_utf_16_or_have_comments_in_another_encoding() {
+        let text = format!("{CERTIFICATE}{}", key("PRIVATE KEY")).replace('\n', "\r\n");
+        let marked = format!("\u{feff}{text}");
+        let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+        let latin1 = [&b"friendlyName: K\xe4se\n"[..], text.as_bytes()].concat();
+        for file in [utf16, latin1] {
+            assert_eq!(certificates(&file).unwrap(), [vec![0x30, 0].into()]);
+            assert_eq!(private_key(&file).unwrap().secret_der(), [0x30, 0]);
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use crate::error::{FormatError, IdentityError};
 use crate::{pkcs12, provider};
 use logd_codec::pem::{self, PemError};
+use logd_text::Text;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use std::sync::Arc;
@@ -70,7 +71,7 @@ fn is_key_of(certificate: &X509Certificate<'_>, key: &dyn SigningKey) -> bool {
 }
 
 fn has_traditional_encryption(pem: &[u8]) -> bool {
-    String::from_utf8_lossy(pem).contains("Proc-Type: 4,ENCRYPTED")
+    Text::decode(pem).lossy().contains("Proc-Type: 4,ENCRYPTED")
 }
 
 fn pem_key(contents: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, FormatError> {
@@ -83,7 +84,7 @@ fn pem_key(contents: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'sta
     }
     // The PEM parser does not know this label, and does not look inside a section.
     let relabelled =
-        String::from_utf8_lossy(contents).replace("ENCRYPTED PRIVATE KEY", "PRIVATE KEY");
+        Text::decode(contents).lossy().replace("ENCRYPTED PRIVATE KEY", "PRIVATE KEY");
     let encrypted = pem::private_key(relabelled.as_bytes())?;
     pkcs12::decrypt_key(encrypted.secret_der(), password)
 }

@@ -21,23 +21,14 @@ impl Secret {
         &self.0
     }
 
-    /// The first line of a password file, without byte order mark and line ending. Spaces count.
-    pub(crate) fn from_first_line(contents: &[u8]) -> io::Result<Self> {
-        let text = str::from_utf8(contents).map_err(|_| {
-            let why =
-                "the password file is not UTF-8 text; Windows PowerShell writes UTF-16 by default";
-            io::Error::new(io::ErrorKind::InvalidData, why)
-        })?;
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        Ok(Self::new(text.lines().next().unwrap_or_default()))
-    }
-
-    /// Reads the first line of a password file.
+    /// Reads the first line of a password file, without its line ending. Spaces count.
     ///
     /// # Errors
-    /// If the file cannot be read or is not UTF-8.
+    /// If the file cannot be read or is not text.
     pub fn read(path: &Path) -> io::Result<Self> {
-        Self::from_first_line(&read_file(path)?)
+        let text = logd_text::read_text(path)?;
+        let line = text.split('\n').next().unwrap_or_default();
+        Ok(Self::new(line.strip_suffix('\r').unwrap_or(line)))
     }
 }
 
@@ -54,7 +45,7 @@ pub enum Password {
     Inline(Secret),
 }
 
-/// Reads a file of certificates, keys or a password.
+/// Reads a file of certificates, keys or revocation lists, which may be binary.
 ///
 /// # Errors
 /// If it cannot be read, or is larger than 16 MiB.

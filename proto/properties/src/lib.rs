@@ -7,12 +7,9 @@ pub mod jaas;
 pub mod units;
 
 use java_properties::{LineContent, PropertiesIter};
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::Path;
 
-/// Leaves room for a bundle of certificates written inline.
-const FILE_BYTES_MAX: u64 = 4 << 20;
+/// What a file in another encoding decodes to.
+const UNDECODED: [char; 2] = [char::REPLACEMENT_CHARACTER, '\0'];
 
 /// A line that cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,38 +27,10 @@ pub struct Entry {
     pub value: String,
 }
 
-/// Reads a text file in UTF-8, UTF-16 with a byte order mark, or else Latin-1.
-///
-/// # Errors
-/// If the file cannot be read, or is larger than 4 MiB.
-pub fn read_text(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    let mut file = File::open(path)?.take(FILE_BYTES_MAX + 1);
-    if file.read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other("the file is larger than 4 MiB"));
-    }
-    Ok(decode(&bytes))
-}
-
-fn decode(bytes: &[u8]) -> String {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units = rest.as_chunks().0.iter().map(|pair| unit(*pair));
-        String::from_utf16_lossy(&units.collect::<Vec<_>>())
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => match str::from_utf8(rest) {
-            Ok(text) => text.to_owned(),
-            Err(_) => rest.iter().copied().map(char::from).collect(),
-        },
-    }
-}
-
 /// Parses a properties file. The entries are in the file's order, and a name may repeat.
 ///
 /// # Errors
-/// A malformed Unicode escape.
+/// A malformed Unicode escape, or a character outside comments that could not be decoded.
 pub fn parse(text: &str) -> Result<Vec<Entry>, SyntaxError> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     // Concatenated files have byte order marks in the middle.
@@ -76,6 +45,12 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, SyntaxError> {
     let mut entries = Vec::new();
     for parsed in PropertiesIter::new(input.as_bytes()) {
         match parsed.map(|line| (line.line_number(), line.consume_content())) {
+            Ok((line, LineContent::KVPair(name, value)))
+                if name.contains(UNDECODED) || value.contains(UNDECODED) =>
+            {
+                let problem = "it is not UTF-8 text: save the file as UTF-8";
+                return Err(SyntaxError { line, problem });
+            }
             Ok((line, LineContent::KVPair(name, value))) => entries.push(Entry {
                 line,
                 name: name.trim().to_owned(),
@@ -122,24 +97,26 @@ pub fn is_property_name(name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn pairs(bytes: &[u8]) -> Vec<String> {
-        let entries = parse(&decode(bytes)).unwrap().into_iter();
-        entries.map(|e| format!("{}={}", e.name, e.value)).collect()
+    #[test]
+    fn the_same_file_in_other_layouts_means_the_same() {
+        for variant in [
+            "a.b=é\nc.d=1,2\n",
+            "# K\u{fffd}se\r\na.b=é\r\nc.d=1,2\r\n",
+            "a.b=é\rc.d=1,2",
+            "  a.b :\t\\u00e9  \n\n! note\nc.d 1,\\\r\n     2\\",
+            "# C:\\users\\kafka\\\na.b = é\n\u{feff}c.d=1,2",
+        ] {
+            let entries = parse(variant).unwrap().into_iter();
+            let pairs = Vec::from_iter(entries.map(|e| format!("{}={}", e.name, e.value)));
+            assert_eq!(pairs, ["a.b=é", "c.d=1,2"], "{variant:?}");
+        }
     }
 
     #[test]
-    fn the_same_file_in_other_encodings_and_layouts_means_the_same() {
-        let plain = "a.b=é\nc.d=1,2\n";
-        let utf16 = "\u{feff}a.b=é\r\nc.d=1,2".encode_utf16();
-        for variant in [
-            plain.as_bytes(),
-            "\u{feff}a.b=é\r\nc.d=1,2\r\n".as_bytes(),
-            b"a.b=\xe9\rc.d=1,2",
-            b"  a.b :\t\\u00e9  \n\n! note\nc.d 1,\\\r\n     2\\",
-            "# C:\\users\\kafka\\\na.b = é\n\u{feff}c.d=1,2".as_bytes(),
-            &utf16.flat_map(u16::to_le_bytes).collect::<Vec<u8>>(),
-        ] {
-            assert_eq!(pairs(variant), ["a.b=é", "c.d=1,2"], "{variant:?}");
+    fn what_could_not_be_decoded_is_refused_outside_comments() {
+        for text in ["a.b=1\nc.d=K\u{fffd}se", "a.b=1\nc\0.\0d\0=\0"] {
+            let error = parse(text).err().unwrap().to_string();
+            assert!(error.starts_with("line 2: it is not UTF-8"), "{error}");
         }
     }
 

@@ -3,17 +3,17 @@
 use crate::access::{StoredKeys, UserChange};
 use crate::config::start::FirstUsers;
 use logd_proto::scram::{Keys, Mechanism, SaltedPassword};
+use logd_text::read_text;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io;
 use std::num::NonZeroU32;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The same as for `logctl user set`, so that a SCRAM exchange does not tell first users from others.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(8_192).unwrap();
 const SALT_BYTES: usize = 16;
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
 const USERS_MAX: usize = 1_000;
 
 /// No variant quotes the file, in which any text may be a password.
@@ -71,7 +71,7 @@ impl FirstUserList {
 
     /// A password is everything after the first colon, including spaces. The error has the line number.
     fn add_lines(&mut self, text: &str) -> Result<(), (usize, &'static str)> {
-        for (line, number) in text.trim_start_matches('\u{feff}').lines().zip(1..) {
+        for (line, number) in text.lines().zip(1..) {
             let line = line.trim_start().trim_end_matches('\r');
             if line.is_empty() || line.starts_with('#') {
                 continue;
@@ -133,16 +133,6 @@ pub fn scram_credentials(user: &str, password: &[u8]) -> Result<Vec<UserChange>,
         })
     };
     Mechanism::ALL.into_iter().map(derive).collect()
-}
-
-fn read_text(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    let mut file = std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1);
-    file.read_to_string(&mut text)?;
-    match file.limit() {
-        0 => Err(io::Error::other("the file is larger than 1 MiB")),
-        _ => Ok(text),
-    }
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub fn read_credentials(url: &BucketUrl, config: &RemoteConfig) -> Result<Option
     match (&config.credentials_file, config.uses_instance_identity) {
         _ if url.provider == Provider::FileSystem => Ok(None),
         (None, true) => Ok(None),
-        (Some(path), false) => logd_properties::read_text(path)
+        (Some(path), false) => logd_text::read_text(path)
             .map(Some)
             .map_err(|error| format!("remote.credentials_file {}: {error}", path.display())),
         _ => Err(format!(
@@ -122,8 +122,8 @@ fn client_options(config: &RemoteConfig) -> BuildResult<ClientOptions> {
         return Ok(options);
     };
     let file = format!("remote.ca_file {}", path.display());
-    let pem = logd_properties::read_text(path).map_err(|error| format!("{file}: {error}"))?;
-    match Certificate::from_pem_bundle(pem.as_bytes()) {
+    let pem = logd_text::Text::open(path).map_err(|error| format!("{file}: {error}"))?;
+    match Certificate::from_pem_bundle(pem.lossy().as_bytes()) {
         Ok(roots) if !roots.is_empty() => Ok(roots
             .into_iter()
             .fold(options, ClientOptions::with_root_certificate)),

@@ -60,13 +60,20 @@ pub fn create(folder: &Path) -> Result<(), Failure> {
     created.map_err(|error| Failure::io(&folder.display().to_string(), &error))
 }
 
+/// The record of issued certificates grows by about 1 KiB with each.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+
+fn read_text(path: &Path) -> std::io::Result<String> {
+    logd_text::Text::read(File::open(path)?, FILE_BYTES_MAX)?.checked()
+}
+
 pub fn read(path: &Path) -> Result<String, Failure> {
-    let text = fs::read_to_string(path);
+    let text = read_text(path);
     text.map_err(|error| Failure::io(&path.display().to_string(), &error))
 }
 
 pub fn read_if_exists(path: &Path) -> Result<Option<String>, Failure> {
-    match fs::read_to_string(path) {
+    match read_text(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         text => text
             .map(Some)

@@ -93,26 +93,15 @@ impl SchemaFile {
         json!({"schema": self.text, "schemaType": self.schema_type, "references": references})
     }
 
-    /// Editors and PowerShell write UTF-8 or UTF-16 with a byte order mark.
     fn read(path: &Path) -> io::Result<String> {
         let source: Box<dyn Read> = match path.as_os_str() == "-" {
             true => Box::new(io::stdin()),
             false => Box::new(File::open(path)?),
         };
-        let mut bytes = Vec::new();
-        source
-            .take(SCHEMA_BYTES_MAX as u64 + 1)
-            .read_to_end(&mut bytes)?;
-        if bytes.len() > SCHEMA_BYTES_MAX {
-            return Err(io::Error::other(format!(
-                "it is larger than {} MiB",
-                SCHEMA_BYTES_MAX >> 20
-            )));
-        }
-        match encoding_rs::UTF_8.decode(&bytes) {
-            (_, _, true) => Err(io::Error::other("it is not UTF-8 text")),
-            (text, ..) if text.trim().is_empty() => Err(io::Error::other("it is empty")),
-            (text, ..) => Ok(text.into_owned()),
+        let text = logd_text::Text::read(source, SCHEMA_BYTES_MAX as u64)?.checked()?;
+        match text.trim().is_empty() {
+            true => Err(io::Error::other("it is empty")),
+            false => Ok(text),
         }
     }
 

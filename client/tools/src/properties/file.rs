@@ -58,7 +58,8 @@ type JaasOptions = BTreeMap<String, String>;
 impl ClientProperties {
     pub fn read(path: &Path) -> Result<Self, SettingsError> {
         let unusable = |why: String| SettingsError::new(format!("{}: {why}", path.display()));
-        let text = logd_properties::read_text(path).map_err(|e| unusable(e.to_string()))?;
+        let text = logd_text::Text::open(path).map_err(|e| unusable(e.to_string()))?;
+        let text = text.lossy();
         let is_librdkafkas =
             |line: &str| LIBRDKAFKA.iter().any(|n| line.trim_start().starts_with(n));
         let text = match text.lines().any(is_librdkafkas) && !text.contains("sasl.jaas.config") {
@@ -350,7 +351,7 @@ impl ClientProperties {
         );
         setting(&["ssl.truststore.type", "oauth.ssl.truststore.type"], &[]);
         if let Some(path) = url.as_deref().and_then(|url| url.strip_prefix("file:")) {
-            let token = logd_properties::read_text(Path::new(path.trim_start_matches("//")));
+            let token = logd_text::read_text(Path::new(path.trim_start_matches("//")));
             let token = token.map_err(|error| {
                 self.missing(&format!("cannot read the token in {path:?}: {error}"))
             })?;

@@ -13,6 +13,7 @@ pub use list::{RevocationList, key_serial};
 
 use crate::certificate::{has_issued, parse_all, trusted_issuer};
 use error::damaged;
+use logd_text::Text;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use std::collections::HashSet;
@@ -31,8 +32,7 @@ impl RevocationLists {
     /// # Errors
     /// If there is none, or any of them is damaged or would be skipped.
     pub fn parse(contents: &[u8]) -> Result<Self, RevocationListError> {
-        let contents = contents.strip_prefix(b"\xef\xbb\xbf").unwrap_or(contents);
-        let text = String::from_utf8_lossy(contents);
+        let text = Text::decode(contents).lossy();
         let markers =
             ["-BEGIN X509 CRL-", "-END X509 CRL-"].map(|marker| text.matches(marker).count());
         match (markers, contents) {
@@ -40,7 +40,7 @@ impl RevocationLists {
             ([0, 0], _) => return Err(RevocationListError::Missing),
             _ => {}
         }
-        let lists = CertificateRevocationListDer::pem_slice_iter(contents)
+        let lists = CertificateRevocationListDer::pem_slice_iter(text.as_bytes())
             .map(|der| RevocationList::parse(&der.map_err(|_| damaged("invalid PEM"))?))
             .collect::<Result<Vec<_>, _>>()?;
         // The PEM parser takes a misplaced marker for a comment.

@@ -189,8 +189,9 @@ fn a_password_is_the_first_line_of_its_file_and_never_shows() {
     ] {
         assert_eq!(read(contents.as_bytes()).unwrap().expose(), expected);
     }
-    let utf16 = read(b"\xff\xfes\0").unwrap_err().to_string();
-    assert!(utf16.contains("UTF-16"), "{utf16}");
+    assert_eq!(read(b"\xff\xfes\0\r\0\n\0").unwrap().expose(), "s");
+    let latin1 = read(b"K\xe4se").unwrap_err().to_string();
+    assert!(latin1.contains("not UTF-8"), "{latin1}");
     let endless = Secret::read("/dev/zero".as_ref()).unwrap_err();
     assert_eq!(endless.kind(), std::io::ErrorKind::FileTooLarge);
     let inline = Password::Inline(Secret::new("hunter2"));

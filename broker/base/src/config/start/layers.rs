@@ -185,7 +185,7 @@ impl ConfigLoader {
     }
 
     fn apply_file(&mut self, path: &Path) -> Result<(), LoadError> {
-        let text = std::fs::read_to_string(path).map_err(|source| LoadError::Read {
+        let text = logd_text::read_text(path).map_err(|source| LoadError::Read {
             path: path.to_owned(),
             source,
         })?;

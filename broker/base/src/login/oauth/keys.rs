@@ -66,8 +66,9 @@ impl KeySet {
         struct Document {
             keys: Vec<serde_json::Value>,
         }
-        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-        let document: Document = serde_json::from_slice(json).map_err(|error| {
+        let json = logd_text::Text::decode(json).checked();
+        let json = json.map_err(|error| format!("it is not a JWKS: {error}"))?;
+        let document: Document = serde_json::from_str(&json).map_err(|error| {
             let (line, column) = (error.line(), error.column());
             format!(
                 "it is not a JWKS, a JSON object with a \"keys\" array (line {line}, column {column}); an OpenID \

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::PathBuf;
 
 use logctl_common::failure::{Exit, Failure};
+use logd_text::{Stream, Text};
 
 use super::credentials::SourceUsers;
 use super::metadata_dump::MetadataDump;
@@ -18,10 +19,8 @@ pub fn read(paths: &[PathBuf]) -> Result<SourceUsers, Failure> {
     for path in paths {
         let name = path.display().to_string();
         let result = match name.as_str() {
-            "-" => input.read_file(&mut io::stdin().lock()),
-            _ => input.read_file(&mut BufReader::new(
-                File::open(path).map_err(|error| Failure::io(&name, &error))?,
-            )),
+            "-" => input.read_file(&mut io::stdin()),
+            _ => input.read_file(&mut File::open(path).map_err(|error| Failure::io(&name, &error))?),
         };
         result.map_err(|why| unusable(format!("{name}: {why}")))?;
     }
@@ -42,11 +41,12 @@ pub struct Input {
 }
 
 impl Input {
-    pub fn read_file(&mut self, file: &mut dyn BufRead) -> Result<(), String> {
+    pub fn read_file(&mut self, file: &mut dyn Read) -> Result<(), String> {
+        let mut file = BufReader::new(Stream::new(file, None));
         let (mut is_dump, mut has_nodes, mut bytes) = (false, false, Vec::new());
         for number in 1_u64.. {
             bytes.clear();
-            if (&mut *file)
+            if (&mut file)
                 .take(LINE_BYTES_MAX)
                 .read_until(b'\n', &mut bytes)
                 .map_err(|error| error.to_string())?
@@ -55,8 +55,14 @@ impl Input {
                 break;
             }
             let at_line = |why: &str| format!("line {number}: {why}");
-            let line = String::from_utf8_lossy(&bytes);
-            let line = line.trim_start_matches('\u{feff}').trim_end();
+            // Decoding each line also drops the marks of concatenated files.
+            let line = Text::decode(&bytes).lossy();
+            let line = line.trim_end();
+            let has_credential = || {
+                ["SCRAM_CREDENTIAL_RECORD", "stored_key"]
+                    .iter()
+                    .any(|word| line.contains(word))
+            };
             if bytes.contains(&0) {
                 return Err(at_line(
                     "this is not UTF-8 text: pass the output of Kafka's tool, not one of its data files",
@@ -66,14 +72,13 @@ impl Input {
                 return Err(at_line(
                     "it is truncated or too long; if the file is complete, end it with a line break",
                 ));
+            } else if str::from_utf8(&bytes).is_err() && has_credential() {
+                return Err(at_line("this is not UTF-8 text: save the file as UTF-8"));
             } else if self.dump.read_line(line).map_err(at_line)? {
                 is_dump = true;
             } else if self.nodes.read_line(line).map_err(at_line)? {
                 has_nodes = true;
-            } else if ["SCRAM_CREDENTIAL_RECORD", "stored_key"]
-                .iter()
-                .any(|word| line.contains(word))
-            {
+            } else if has_credential() {
                 // Other lines are the tools' banners and log messages.
                 return Err(at_line(
                     "it has a credential in an unknown form: pass the tool's whole output, without --skip-record-metadata",

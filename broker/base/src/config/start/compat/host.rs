@@ -1,5 +1,6 @@
 //! What the translation needs to know about the machine.
 
+use logd_text::Text;
 use std::io;
 use std::path::Path;
 
@@ -7,7 +8,7 @@ pub(in crate::config::start) trait Host {
     /// Kafka advertises it for a listener without a host.
     fn name(&self) -> String;
     fn exists(&self, path: &Path) -> bool;
-    fn read(&self, path: &Path) -> io::Result<String>;
+    fn read(&self, path: &Path) -> io::Result<Text>;
 }
 
 pub(in crate::config::start) struct LocalHost;
@@ -22,7 +23,7 @@ impl Host for LocalHost {
         path.exists()
     }
 
-    fn read(&self, path: &Path) -> io::Result<String> {
-        logd_properties::read_text(path)
+    fn read(&self, path: &Path) -> io::Result<Text> {
+        Text::open(path)
     }
 }

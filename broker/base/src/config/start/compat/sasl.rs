@@ -5,6 +5,7 @@ use super::properties::{JAAS_FILE, Property};
 use super::translator::Translator;
 use logd_crypto::Secret;
 use logd_properties::jaas::{self, LoginModule};
+use logd_text::Text;
 use std::collections::BTreeMap;
 use std::path::Path;
 use toml::Table;
@@ -238,7 +239,7 @@ fn jaas_file_section(
     listener: &Listener,
     mechanism: &str,
 ) -> Result<Vec<LoginModule>, String> {
-    let text = t.host.read(Path::new(path));
+    let text = t.host.read(Path::new(path)).and_then(Text::checked);
     let text = text.map_err(|error| format!("{path}: {error}"))?;
     let mut sections = jaas::parse_file(&text).map_err(|error| format!("{path}, {error}"))?;
     let own = sections.remove(&format!("{}.KafkaServer", listener.name.to_lowercase()));
@@ -258,7 +259,7 @@ fn bitnami_users(t: &mut Translator<'_>) -> Users {
         return Users::new();
     };
     let passwords = match t.properties.get("client.passwords.file") {
-        Some(file) => t.host.read(Path::new(&file.value)).unwrap_or_else(|error| {
+        Some(file) => t.host.read(Path::new(&file.value)).and_then(Text::checked).unwrap_or_else(|error| {
             t.refuse(&file, format!("{}: {error}", file.value));
             String::new()
         }),

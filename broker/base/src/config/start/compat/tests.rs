@@ -8,6 +8,7 @@ use crate::config::start::layers::load_on;
 use crate::config::start::{
     Acls, ClientCertificates, Config, LoadedConfig, Origin, Password, Secret, TlsMode, mistakes,
 };
+use logd_text::Text;
 use std::io;
 use std::path::Path;
 
@@ -25,9 +26,9 @@ impl Host for FakeHost<'_> {
             .any(|file| Path::new(file.0).starts_with(path))
     }
 
-    fn read(&self, path: &Path) -> io::Result<String> {
+    fn read(&self, path: &Path) -> io::Result<Text> {
         let file = self.0.iter().find(|file| Path::new(file.0) == path);
-        Ok(file.ok_or(io::ErrorKind::NotFound)?.1.to_owned())
+        Ok(Text::decode(file.ok_or(io::ErrorKind::NotFound)?.1.as_bytes()))
     }
 }
 
