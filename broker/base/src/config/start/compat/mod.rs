@@ -17,6 +17,7 @@ mod properties;
 mod quorum;
 mod sasl;
 mod sources;
+mod spelling;
 #[cfg(test)]
 mod tests;
 mod tls;

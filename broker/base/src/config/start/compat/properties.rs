@@ -74,6 +74,8 @@ pub(super) fn normalize(name: &str) -> String {
 pub(super) struct Properties {
     all: BTreeMap<String, Property>,
     used: BTreeSet<String>,
+    /// Kafka's names for the listeners' own properties that were looked up.
+    of_listeners: BTreeSet<String>,
 }
 
 impl Properties {
@@ -108,7 +110,20 @@ impl Properties {
 
     /// `listener.name.LISTENER.NAME`.
     pub fn prefixed(&mut self, listener: &str, name: &str) -> Option<Property> {
-        self.get(&normalize(&format!("listener.name.{listener}.{name}")))
+        let exact = format!("listener.name.{listener}.{name}").to_lowercase();
+        let property = self.get(&normalize(&exact))?;
+        self.of_listeners.insert(exact);
+        Some(property)
+    }
+
+    /// The names in a file that the translation has taken the property `name` for. Those of a listener and a mechanism
+    /// keep their `_` and `-`.
+    pub fn exact_names(&self, name: &str) -> Vec<String> {
+        if !name.starts_with("listener.name.") {
+            return vec![name.to_owned()];
+        }
+        let exact = self.of_listeners.iter();
+        exact.filter(|e| normalize(e) == name).cloned().collect()
     }
 
     /// The listener's own value, or else that of all listeners.

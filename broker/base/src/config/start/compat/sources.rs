@@ -3,6 +3,7 @@
 use super::general;
 use super::host::Host;
 use super::properties::{BITNAMI_PREFIX, JAAS_FILE, Property, normalize};
+use super::spelling::{Line, refuse_inexact};
 use super::translator::Translator;
 use crate::config::sections::compat::CompatConfig;
 use crate::config::start::origin::{LoadError, Origin};
@@ -66,11 +67,14 @@ pub fn is_kafka_variable(name: &str) -> bool {
 pub(super) struct DoubtfulVariables {
     file: PathBuf,
     variables: Vec<Property>,
+    /// The lines of the file, whose names can be as doubtful.
+    lines: Vec<Line>,
 }
 
 impl DoubtfulVariables {
     /// Call it after everything else is translated.
     pub fn refuse_effective(&self, t: &mut Translator<'_>) {
+        refuse_inexact(t, &self.lines);
         for variable in &self.variables {
             if !t.is_ignored(variable) {
                 self.refuse(t, variable);
@@ -101,7 +105,7 @@ pub(super) fn read(
     let mut doubtful = DoubtfulVariables::default();
     let mut image = None;
     if let Some((file, mounted_for)) = choose_file(t, compat) {
-        read_file(t, file.clone());
+        doubtful.lines = read_file(t, file.clone());
         (doubtful.file, image) = (file, mounted_for);
     }
     if !compat.kafka_environment {
@@ -218,22 +222,34 @@ fn warn_of_ignored(t: &mut Translator<'_>, variables: &[&(String, String)]) {
     }
 }
 
-fn read_file(t: &mut Translator<'_>, path: PathBuf) {
+fn read_file(t: &mut Translator<'_>, path: PathBuf) -> Vec<Line> {
+    let mut lines = Vec::new();
     let parse = |text: Text| logd_properties::parse(&text.lossy()).map_err(std::io::Error::other);
     match t.host.read(&path).and_then(parse) {
         Ok(entries) => {
             for entry in entries {
-                // What is no property name keeps its form, so that it is never shown.
-                let name = match logd_properties::is_property_name(&entry.name) {
-                    true => normalize(&entry.name),
-                    false => entry.name,
-                };
                 let origin = Origin::File(path.clone(), entry.line);
+                // What is no property name keeps its form, so that it is never shown.
+                if !logd_properties::is_property_name(&entry.name) {
+                    t.properties.insert(entry.name, entry.value, origin);
+                    continue;
+                }
+                let name = normalize(&entry.name);
+                lines.push(Line {
+                    written: entry.name,
+                    replaces: t.properties.peek(&name).is_some(),
+                    property: Property {
+                        name: name.clone(),
+                        value: entry.value.clone(),
+                        origin: origin.clone(),
+                    },
+                });
                 t.properties.insert(name, entry.value, origin);
             }
         }
         Err(source) => t.result.errors.push(LoadError::Read { path, source }),
     }
+    lines
 }
 
 fn read_variable(t: &mut Translator<'_>, variable: &str, text: &str) -> Option<Property> {

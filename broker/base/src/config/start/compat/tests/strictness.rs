@@ -387,3 +387,38 @@ fn only_what_would_be_weaker_stops_the_start() {
         refused(from_file(line), expected);
     }
 }
+
+#[test]
+fn a_line_that_kafka_ignores_for_its_name_is_never_applied() {
+    let file = |line: &str| {
+        from_file(&format!(
+            "listeners=IN_SIDE://127.0.0.1:9092\nlistener.security.protocol.map=IN_SIDE:SASL_PLAINTEXT\n\
+             sasl.enabled.mechanisms=SCRAM-SHA-512\nlog.retention.hours=720\n{line}"
+        ))
+    };
+    let session = "listener.name.in_side.scram-sha-512.connections.max.reauth.ms";
+    let everyone = "allow.everyone.if.no.acl.found";
+    for (written, value, exact) in [
+        ("Log.retention.hours", "1", "log.retention.hours"),
+        ("Log.retention.hours", "", "log.retention.hours"),
+        ("log.retention_ms", "60000", "log.retention.ms"),
+        ("log..retention-ms", "60000", "log.retention.ms"),
+        ("Allow.everyone.if.no.acl.found", "true", everyone),
+        (&session.replace("in_side", "IN_SIDE"), "60000", session),
+        (&session.replace("in_side", "in.side"), "60000", session),
+        (&session.replace('-', "_"), "60000", session),
+    ] {
+        let error = file(&format!("{written}={value}")).err().unwrap();
+        let expected = format!("ignores the name {written}: remove the line, or write {exact} ");
+        assert!(error.contains("/p:5") && error.contains(&expected), "{error}");
+        file(&format!("{exact}={value}")).unwrap();
+    }
+    refused(file("create.topics=a:1:1"), "Kafka ignores it in this file");
+    for without_effect in [
+        "zookeeper.clientCnxnSocket=x",
+        "plugin.bucket_name=x",
+        "Num.partitions=1\nnum.partitions=2",
+    ] {
+        file(without_effect).unwrap();
+    }
+}
