@@ -6,7 +6,9 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-const LONGEST: Duration = Duration::from_secs(5);
+/// Clients must still be listening, or a wrong password looks like a dead broker. logctl waits for five seconds, and
+/// most libraries for ten.
+const LONGEST: Duration = Duration::from_secs(2);
 
 /// Without a failure for this long, an address starts anew.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
@@ -51,7 +53,7 @@ mod tests {
                 .as_millis()
         };
         let first: Vec<u128> = (0..8).map(|n| fail(1, n)).collect();
-        assert_eq!(first, [100, 200, 400, 800, 1_600, 3_200, 5_000, 5_000]);
+        assert_eq!(first, [100, 200, 400, 800, 1_600, 2_000, 2_000, 2_000]);
         assert_eq!(
             (fail(2, 8), fail(1, 67)),
             (100, 100),
