@@ -422,3 +422,24 @@ async fn a_broker_whose_key_is_revoked_is_cut_off_and_the_others_continue() {
         .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_in_a_ca_file_applies_to_a_client_and_is_refused_by_a_broker() {
+    let pki = Pki::new();
+    let folder = pki.broker("one");
+    let broker = Broker::start_with(&pki.closed(&folder));
+    let ca_file = folder.join("ca.crt");
+    let authority = std::fs::read_to_string(&ca_file).expect("a CA");
+    let certificate = std::fs::read(folder.join("tls.crt")).expect("a certificate");
+    let chain = logd_proto::pem::certificates(&certificate).expect("PEM");
+    let (_, own) = x509_parser::parse_x509_certificate(&chain[0]).expect("a certificate");
+    let both = authority + &list(&pki, 2999, &[own.raw_serial()]);
+    let trust = logd_crypto::TrustStore::parse(both.as_bytes(), None).expect("CAs");
+    assert!(trust.revokes(&chain[0], &[]));
+
+    std::fs::write(&ca_file, both).expect("written");
+    let checked = broker.config_check();
+    let said = String::from_utf8_lossy(&checked.stderr);
+    assert!(!checked.status.success(), "{said}");
+    assert!(said.contains("move that to the file in tls.crl_file"), "{said}");
+}

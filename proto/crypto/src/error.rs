@@ -1,5 +1,6 @@
 //! Why a file's contents cannot be used.
 
+use crate::revocation::RevocationListError;
 use logd_codec::pem::PemError;
 
 /// Why a file yields no usable certificate or key.
@@ -8,6 +9,8 @@ use logd_codec::pem::PemError;
 pub enum FormatError {
     #[error(transparent)]
     Pem(#[from] PemError),
+    #[error(transparent)]
+    RevocationList(#[from] RevocationListError),
     #[error("it is protected by a password, and none was given")]
     MissingPassword,
     #[error("the password is wrong, or the file is damaged")]

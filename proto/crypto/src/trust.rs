@@ -5,6 +5,7 @@ use crate::pinning::PinningVerifier;
 use crate::revocation::RevocationLists;
 use crate::{pkcs12, provider};
 use logd_codec::pem;
+use logd_text::Text;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{WantsClientCert, WebPkiServerVerifier};
 use rustls::pki_types::CertificateDer;
@@ -17,8 +18,8 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 /// Trusted certificates; at least one.
 ///
-/// Every certificate of a PEM file is a CA. In a PKCS#12 truststore, as in Java, a version 3 certificate without `CA:true`
-/// is pinned: it vouches for itself, and for nothing that its key signs.
+/// As in Java and OpenSSL, a version 3 certificate without `CA:true` is pinned: it vouches for itself, and for nothing that
+/// its key signs.
 #[derive(Debug, Clone)]
 pub struct TrustStore {
     certificates: Vec<CertificateDer<'static>>,
@@ -29,18 +30,24 @@ pub struct TrustStore {
 }
 
 impl TrustStore {
-    /// Parses a PEM file or a PKCS#12 truststore.
+    /// Parses a PEM file, whose revocation lists apply, or a PKCS#12 truststore.
     ///
     /// # Errors
     /// If it cannot be parsed or decrypted, or has no usable certificate.
     pub fn parse(contents: &[u8], password: Option<&str>) -> Result<Self, FormatError> {
-        if !pkcs12::is_pkcs12(contents) {
-            return Self::new(pem::certificates(contents)?, Vec::new());
+        if pkcs12::is_pkcs12(contents) {
+            return Self::new(pkcs12::trusted_entries(contents, password)?);
         }
-        let certificates = pkcs12::trusted_entries(contents, password)?;
-        let pinned = certificates.iter().filter(|c| is_end_entity(c));
-        let pinned = pinned.cloned().collect();
-        Self::new(certificates, pinned)
+        let trust = Self::new(pem::certificates(contents)?)?;
+        let text = Text::decode(contents).lossy();
+        let lines = text.lines().filter(|l| !l.trim_start().starts_with('#'));
+        let uncommented = lines.collect::<Vec<_>>().join("\n");
+        if !uncommented.contains(" X509 CRL-") {
+            return Ok(trust);
+        }
+        let lists = RevocationLists::parse(uncommented.as_bytes())?;
+        lists.check_signatures(&trust.certificates)?;
+        Ok(trust.with_revocations(lists.into()))
     }
 
     /// The operating system's CAs, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name. Reads files.
@@ -49,7 +56,7 @@ impl TrustStore {
     /// If there is none.
     pub fn system() -> io::Result<Self> {
         let found = rustls_native_certs::load_native_certs();
-        Self::new(found.certs, Vec::new()).map_err(|_| {
+        Self::new(found.certs).map_err(|_| {
             let cause = found.errors.first().map(|error| format!(" ({error})"));
             io::Error::other(format!(
                 "the system has no CA certificates{}: install ca-certificates, or name a CA file",
@@ -58,10 +65,9 @@ impl TrustStore {
         })
     }
 
-    fn new(
-        certificates: Vec<CertificateDer<'static>>,
-        pinned: Vec<CertificateDer<'static>>,
-    ) -> Result<Self, FormatError> {
+    fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, FormatError> {
+        let pinned = certificates.iter().filter(|c| is_end_entity(c));
+        let pinned: Vec<_> = pinned.cloned().collect();
         let (mut all, mut authorities) = (RootCertStore::empty(), RootCertStore::empty());
         all.add_parsable_certificates(certificates.iter().cloned());
         let unpinned = certificates.iter().filter(|c| !pinned.contains(c));
@@ -103,13 +109,13 @@ impl TrustStore {
         self.certificates.len() - self.all.len()
     }
 
-    /// Whether a certificate that is not marked as a CA is trusted as one.
-    pub fn trusts_end_entity_as_ca(&self) -> bool {
-        let mut unpinned = self
-            .certificates
-            .iter()
-            .filter(|c| !self.pinned.contains(c));
-        unpinned.any(|certificate| is_end_entity(certificate))
+    /// The certificates that are trusted only as themselves.
+    pub fn pinned(&self) -> &[CertificateDer<'static>] {
+        &self.pinned
+    }
+
+    pub fn has_revocation_lists(&self) -> bool {
+        !self.revocations.lists().is_empty()
     }
 
     /// The trust anchors that may vouch for this certificate.

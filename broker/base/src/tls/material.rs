@@ -142,7 +142,7 @@ impl Material {
             .unwrap_or(leaf.validity().not_after.timestamp());
         let mut warnings = Vec::from_iter(warnings::of_certificate(files, &leaf, &names));
         if let Some(trust) = &trust {
-            warnings.extend(warnings::of_ca_file(files, &contents.ca, trust, &chain));
+            warnings.extend(warnings::of_ca_file(files, trust, &chain));
         }
         Ok(Self {
             without_certificates,
@@ -239,6 +239,10 @@ fn trust_store(files: &TlsFiles, contents: &Contents) -> Result<Option<TrustStor
     };
     let password = contents.ca_password.as_ref().map(Secret::expose);
     let why = match TrustStore::parse(&contents.ca, password) {
+        // Only the lists in tls.crl_file end open connections, survive a damaged file, and have an alert.
+        Ok(trust) if trust.has_revocation_lists() => {
+            "it has a revocation list: move that to the file in tls.crl_file".to_owned()
+        }
         Ok(trust) if trust.skipped() == 0 => return Ok(Some(trust)),
         Ok(_) => "an authority cannot be used: its certificate cannot be parsed".to_owned(),
         Err(why @ (FormatError::MissingPassword | FormatError::WrongPassword)) => {

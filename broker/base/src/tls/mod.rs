@@ -32,3 +32,4 @@ pub use peer_check::{CertificateDefect, peer_defects};
 pub use revocable::Revocable;
 pub use stream::Stream;
 pub use subject::{Subject, subject};
+pub use warnings::pinned_warning;

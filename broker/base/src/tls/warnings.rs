@@ -1,7 +1,7 @@
 //! What is accepted in a certificate or a CA file, but will probably not work as intended.
 
 use crate::config::start::TlsFiles;
-use logd_crypto::{Rejection, TrustStore};
+use logd_crypto::{CertificateInfo, Rejection, TrustStore};
 use x509_parser::oid_registry::OID_PKCS1_RSASSAPSS;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
@@ -38,7 +38,6 @@ pub(super) fn has_restricted_pss_key(leaf: &X509Certificate<'_>) -> bool {
 
 pub(super) fn of_ca_file(
     files: &TlsFiles,
-    contents: &[u8],
     trust: &TrustStore,
     chain: &[impl AsRef<[u8]>],
 ) -> Vec<String> {
@@ -52,18 +51,21 @@ pub(super) fn of_ca_file(
                 .to_owned(),
         );
     }
-    if String::from_utf8_lossy(contents).contains("-----BEGIN X509 CRL-----") {
-        warnings.push(format!(
-            "the revocation list in {ca_file} is ignored, because only the lists in tls.crl_file revoke certificates"
-        ));
-    }
-    if trust.trusts_end_entity_as_ca() {
-        warnings.push(format!(
-            "a certificate in {ca_file} is not marked as a CA, but its holder can issue certificates for any principal: \
-             to trust only that certificate, use a PKCS#12 truststore"
-        ));
-    }
+    warnings.extend(pinned_warning(&ca_file, trust));
     warnings
+}
+
+/// Names the certificates that are no CAs, in a file that the setting `ca_file` names.
+pub fn pinned_warning(ca_file: &str, trust: &TrustStore) -> Option<String> {
+    let pinned = trust.pinned().iter();
+    let pinned = pinned.filter_map(|der| CertificateInfo::parse(der));
+    let subjects: Vec<String> = pinned.map(|info| info.subject).collect();
+    (!subjects.is_empty()).then(|| {
+        format!(
+            "the certificates {subjects:?} in {ca_file} lack CA:TRUE, so each is trusted only as itself: issue a CA's \
+             certificate again with basicConstraints=CA:TRUE"
+        )
+    })
 }
 
 /// Clients that know only the root need all certificates between it and the broker's own.

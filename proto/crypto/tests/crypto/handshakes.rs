@@ -121,15 +121,15 @@ fn a_pinned_certificate_vouches_only_for_itself() {
     let (own, admin) = (identity(ANN, &pinned), party("admin", 256));
     let forged = identity(admin, &ANN.issue(admin, Kind::EndEntity, 256));
     for entries in [&[&pinned[..]][..], &[&pinned, &authority]] {
-        let trust = TrustStore::parse(&written(&keystore(&[], entries)), Some(PASSWORD)).unwrap();
-        assert!(!trust.trusts_end_entity_as_ca());
-        assert_eq!(handshake(&trust, &own, &own, &TLS13), Ok(()));
-        for error in errors(&trust, &own, &forged) {
-            assert_eq!(error, CertificateError::UnknownIssuer);
+        let in_pem = entries.iter().map(|der| pem("CERTIFICATE", der));
+        let in_pem = in_pem.collect::<String>().into_bytes();
+        for file in [written(&keystore(&[], entries)), in_pem] {
+            let trust = TrustStore::parse(&file, Some(PASSWORD)).unwrap();
+            assert_eq!(trust.pinned().len(), 1);
+            assert_eq!(handshake(&trust, &own, &own, &TLS13), Ok(()));
+            for error in errors(&trust, &own, &forged) {
+                assert_eq!(error, CertificateError::UnknownIssuer);
+            }
         }
     }
-
-    let trust = TrustStore::parse(pem("CERTIFICATE", &pinned).as_bytes(), None).unwrap();
-    assert!(trust.trusts_end_entity_as_ca());
-    assert_eq!(handshake(&trust, &own, &forged, &TLS13), Ok(()));
 }
