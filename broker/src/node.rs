@@ -16,6 +16,7 @@ mod error;
 mod failure_marker;
 mod gauges;
 mod high_watermarks;
+mod jaas_users;
 mod join;
 mod kafka;
 #[cfg(feature = "kerberos")]
@@ -51,6 +52,7 @@ pub use authentication::check_authentication;
 pub use certificate_check::check_certificates;
 pub use dynamic_config::follow_early;
 pub use error::StartError;
+pub use jaas_users::JaasUsersError;
 pub use join::{BrokerEnvironment, JoiningBroker, open_partitions};
 pub use logd_service::{Bound, BoundListener};
 pub use member::Member;

@@ -69,11 +69,9 @@ pub(super) async fn create_first_users(
             }
         }
     }
-    let source = match config.file {
-        Some(_) => "auth.first_user_file",
-        None => "the users in Kafka's settings",
-    };
-    info!("ignoring {source}: the cluster is not new; manage its users with `logctl user`");
+    if config.file.is_some() {
+        info!("ignoring auth.first_user_file: the cluster is not new; manage its users with `logctl user`");
+    }
     Ok(())
 }
 
@@ -90,6 +88,8 @@ pub fn check_authentication(config: &Config) -> Result<Vec<String>, StartError> 
         Some(_) => return Err(StartError::Kerberos(WITHOUT_KERBEROS.into())),
         None => Vec::new(),
     };
+    check_secret_files(config)?;
+    warnings.extend(super::jaas_users::check(config)?);
     match FirstUserList::read(&config.first_users) {
         Ok(_) => Ok(warnings),
         Err(error @ FirstUsersError::Read { .. }) => {
@@ -98,4 +98,21 @@ pub fn check_authentication(config: &Config) -> Result<Vec<String>, StartError> 
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// A file that cannot be opened passes: settings are often checked on another machine.
+fn check_secret_files(config: &Config) -> Result<(), StartError> {
+    for (setting, path) in [
+        ("admin.token_file", &config.admin.token_file),
+        ("remote.credentials_file", &config.remote.credentials_file),
+    ] {
+        if let Some(path) = path
+            && let Ok(text) = logd_text::Text::open(path)
+            && let Err(source) = text.checked()
+        {
+            let path = path.clone();
+            return Err(StartError::Encoding { setting, path, source });
+        }
+    }
+    Ok(())
 }

@@ -32,6 +32,14 @@ pub enum StartError {
     Kerberos(String),
     #[error(transparent)]
     FirstUsers(#[from] crate::login::FirstUsersError),
+    #[error(transparent)]
+    JaasUsers(#[from] super::JaasUsersError),
+    #[error("{setting} {path}: {source}")]
+    Encoding {
+        setting: &'static str,
+        path: PathBuf,
+        source: std::io::Error,
+    },
     #[error("the first users cannot be created: {0}")]
     FirstUsersRefused(cluster::AlterAccessError),
     #[error("this broker cannot join its cluster: {0}")]

@@ -4,6 +4,7 @@
 //! The inter-broker port must answer for a quorum to form, so its dynamic configuration comes from the local replica of the
 //! metadata log. Unlike a separate file, that replica is also current after an older build has run on the disk.
 
+use crate::access::Users;
 use crate::cluster::{BUILD, ClusterState, DataDir, METADATA_LOG, MembershipFile, Metadata};
 use crate::config::live::ConfigSnapshot;
 use crate::config::start::{Config, TlsMode};
@@ -63,21 +64,32 @@ fn stored_rpc_tls(config: &Config, disk: &Disk) -> io::Result<TlsMode> {
 /// # Errors
 /// If the data directory exists and cannot be read.
 pub fn with_stored_settings(config: &Config) -> io::Result<Config> {
+    let (state, disk) = stored_state(config)?;
+    Ok(resolve(config, &state, disk))
+}
+
+/// The cluster's users, as this broker's data directory has them.
+pub(super) fn stored_users(config: &Config) -> io::Result<Arc<Users>> {
+    Ok(stored_state(config)?.0.users.clone())
+}
+
+/// The metadata, and the ID of the disk.
+fn stored_state(config: &Config) -> io::Result<(Arc<ClusterState>, u128)> {
     let membership = MembershipFile::read(&DataDir::local(&config.node.data_dir));
     if membership
         .map_err(|error| io::Error::other(error.to_string()))?
         .is_none()
     {
-        return Ok(resolve(config, &ClusterState::default(), 0));
+        return Ok((Arc::default(), 0));
     }
-    let mut result = read_stored_settings(config);
+    let mut result = read_stored_state(config);
     for _ in 1..READ_ATTEMPTS {
-        result = result.or_else(|_| read_stored_settings(config));
+        result = result.or_else(|_| read_stored_state(config));
     }
     result
 }
 
-fn read_stored_settings(config: &Config) -> io::Result<Config> {
+fn read_stored_state(config: &Config) -> io::Result<(Arc<ClusterState>, u128)> {
     let damaged = |finding: Finding| {
         io::Error::other(format!("{}: {}", finding.path.display(), finding.what))
     };
@@ -93,11 +105,7 @@ fn read_stored_settings(config: &Config) -> io::Result<Config> {
         &mut metadata,
     )?;
     let state = view.borrow().clone();
-    Ok(resolve(
-        config,
-        &state,
-        directory.identity().map_err(damaged)?.id,
-    ))
+    Ok((state, directory.identity().map_err(damaged)?.id))
 }
 
 fn resolve(config: &Config, state: &ClusterState, disk: u128) -> Config {

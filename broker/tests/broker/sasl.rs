@@ -251,3 +251,41 @@ async fn tokens_work_over_tls_across_an_outage_of_the_provider_and_are_renewed()
     pki.until_said("the token expired");
     assert!(!pki.was_said(&expired[..20]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_applies_what_has_changed_in_the_jaas_entry() {
+    const ENTRY: &str = "KAFKA_LISTENER_NAME_CLIENT_PLAIN_SASL_JAAS_CONFIG";
+    let entry = |users: &str| {
+        let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+        format!(r#"{module} required user_admin="a" {users};"#)
+    };
+    let at = free_addresses();
+    let listener = format!("CLIENT://{}", at[0]);
+    let first = entry(r#"user_leaver="b" user_billing="leaked" user_deleted="c""#);
+    let settings = [
+        ("LOGD_COMPAT__KAFKA_ENVIRONMENT", "true"),
+        ("LOGD_AUTH__CLEARTEXT_WITHOUT_TLS", "true"),
+        ("KAFKA_LISTENERS", &listener),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "CLIENT:SASL_PLAINTEXT"),
+        ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"),
+        (ENTRY, &first),
+    ];
+    let mut member = Broker::spawn_with(at, "", &settings);
+    member.wait();
+    let admin = client(&member, Login::plain("admin", "a")).build().admin();
+    admin.delete_user("deleted").await.expect("deleted");
+
+    member.set(ENTRY, &entry(r#"user_billing="new" user_deleted="c" user_added="d""#));
+    let checked = member.config_check();
+    let said = String::from_utf8_lossy(&checked.stdout);
+    assert!(said.contains(r#"deletes the users ["leaver"]"#), "{checked:?}");
+    member.kill_and_restart();
+    for (user, password) in [("admin", "a"), ("billing", "new"), ("added", "d")] {
+        let client = client(&member, Login::plain(user, password));
+        client.connect().await.expect("logged in");
+    }
+    for (user, password) in [("leaver", "b"), ("billing", "leaked"), ("deleted", "c")] {
+        let refused = failure(client(&member, Login::plain(user, password))).await;
+        assert!(matches!(refused, LoginError::Refused { .. }), "{refused}");
+    }
+}

@@ -144,7 +144,7 @@ mod tests {
         std::fs::write(file.path(), text).unwrap();
         let config = FirstUsers {
             file: Some(file.path().into()),
-            inline: Vec::new(),
+            ..FirstUsers::default()
         };
         FirstUserList::read(&config).map_err(|error| error.to_string())
     }

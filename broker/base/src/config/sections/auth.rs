@@ -117,6 +117,8 @@ pub struct FirstUsers {
     pub file: Option<PathBuf>,
     /// Names and passwords from Kafka's settings, which declare users inline.
     pub inline: Vec<(String, Secret)>,
+    /// Kafka's settings have a list of users, even if it is empty.
+    pub has_entry: bool,
 }
 
 impl FirstUsers {

@@ -165,7 +165,7 @@ impl Config {
             kerberos: kerberos::resolve(&raw.kerberos)?,
             first_users: FirstUsers {
                 file: optional(&raw.auth.first_user_file)?,
-                inline: Vec::new(),
+                ..FirstUsers::default()
             },
             group: GroupConfig::resolve(&raw.group, (&raw.group).into())?,
             share: raw.share.clone(),

@@ -12,6 +12,7 @@ pub struct InlineSecrets {
     /// By the path of the truststore.
     pub(super) truststores: BTreeMap<PathBuf, Secret>,
     pub(super) users: Vec<(String, Secret)>,
+    pub(super) has_entry: bool,
 }
 
 impl InlineSecrets {
@@ -27,5 +28,6 @@ impl InlineSecrets {
             }
         }
         config.first_users.inline.extend(self.users);
+        config.first_users.has_entry = self.has_entry;
     }
 }

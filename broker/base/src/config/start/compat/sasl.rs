@@ -176,15 +176,17 @@ fn check_callback_handler(t: &mut Translator<'_>, listener: &Listener, mechanism
     }
 }
 
-/// Collects the users for the cluster's first start. `listeners`: those that take passwords, and whether by PLAIN.
+/// Collects the users. `listeners`: those that take passwords, and whether by PLAIN.
 fn users(t: &mut Translator<'_>, listeners: &[(&Listener, bool)]) {
     if listeners.is_empty() || t.native.has("auth.first_user_file") {
         return;
     }
     let everywhere = bitnami_users(t);
+    t.result.inline.has_entry = !everywhere.is_empty();
     let mut first: Option<(&Listener, Users)> = None;
     for (listener, has_plain) in listeners {
         let own = has_plain.then(|| jaas_users(t, listener)).flatten();
+        t.result.inline.has_entry |= own.is_some();
         let users = own.unwrap_or_else(|| everywhere.clone());
         let (other, expected) = first.get_or_insert_with(|| (*listener, users.clone()));
         let mut names = users.keys().chain(expected.keys());
