@@ -23,7 +23,7 @@ pub(super) fn render(cluster: &Snapshot) -> Export {
         .map(|what| format!("not exported: {what}"))
         .collect();
     // Other brokers accept more than this format does, such as ACLs for host names.
-    let problems = parse(entries.as_bytes(), &|_| Ok(Vec::new())).err();
+    let problems = parse(&entries, &|_| Ok(Vec::new())).err();
     let problems = problems.into_iter().flatten();
     warnings.extend(problems.map(|problem| format!("cannot be applied: {}", problem.message)));
     let comments = warnings.iter().map(|warning| format!("# {warning}\n"));

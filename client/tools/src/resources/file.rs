@@ -102,13 +102,10 @@ struct QuotaEntry {
 
 /// Parses a file. Reports the first syntax or type error, or else a problem for every invalid entry.
 pub(super) fn parse(
-    bytes: &[u8],
+    text: &str,
     passwords: PasswordReader<'_>,
 ) -> Result<Resources, Vec<Problem>> {
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-    let mut checker = Checker::new(bytes);
-    let text = std::str::from_utf8(bytes)
-        .map_err(|error| checker.fatal(error.valid_up_to(), "the file is not UTF-8 text"))?;
+    let mut checker = Checker::new(text.as_bytes());
     let document: Document = toml::from_str(text).map_err(|error| {
         let array = "an array, such as [\"a\"] or [[topics]]";
         let mut message = error.message().replace("a sequence", array);

@@ -37,7 +37,8 @@ impl Resources {
     /// As [`Resources::load`].
     pub fn read(source: impl Read, directory: &Path) -> Result<Resources, LoadError> {
         let text = Text::read(source, FILE_BYTES_MAX)?.checked()?;
-        file::parse(text.as_bytes(), &|source| password(source, directory)).map_err(LoadError::Invalid)
+        file::parse(&text, &|source| password(source, directory))
+            .map_err(LoadError::Invalid)
     }
 }
 

@@ -8,7 +8,7 @@ use super::export::render;
 use super::file::{PasswordSource, parse};
 use super::model::{ExistingTopic, PasswordCheck, Problem, Resources, Snapshot, quota_entity};
 
-fn parsed(text: impl AsRef<[u8]>) -> Result<Resources, Vec<Problem>> {
+fn parsed(text: impl AsRef<str>) -> Result<Resources, Vec<Problem>> {
     parse(text.as_ref(), &|source| match source {
         PasswordSource::File("empty") => Ok(Vec::new()),
         PasswordSource::File(_) => Ok(b"hunter2".to_vec()),
@@ -102,7 +102,7 @@ fn each_invalid_entry_is_reported_with_its_line() {
         ("[[quotas]]\nuser = 'a'\nmutation_rate = nan", "above zero"),
         ("[[quotas]]\nip = '::1'\nproduce = 1", "only to ip"),
     ];
-    let mut text = "\u{feff}[[topics]]\nname = 'x.y'\n".to_owned();
+    let mut text = "[[topics]]\nname = 'x.y'\n".to_owned();
     let mut lines = Vec::new();
     for (entry, _) in cases {
         lines.push(text.lines().count() + 1);

@@ -67,31 +67,21 @@ impl Shown for Exported {
 
 /// The offsets in a file, or on stdin if it is called `-`. If it has several groups, those of `group`.
 pub fn read(path: &str, group: &str) -> Result<Offsets, Failure> {
-    let bytes = bytes_of(path);
-    let bytes = bytes.map_err(|error| Failure::io(&format!("cannot read {path:?}"), &error))?;
-    if bytes.len() as u64 > BYTES_MAX {
-        return Err(Failure::usage(format!(
-            "{path:?} is longer than {BYTES_MAX} bytes"
-        )));
-    }
-    // A byte order mark selects UTF-16. Topic names and numbers are ASCII, so other encodings only affect remarks.
-    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+    let text = text_of(path);
+    let text = text.map_err(|error| Failure::io(&format!("cannot read {path:?}"), &error))?;
     parse(&text, group).map_err(|why| Failure::usage(format!("{path:?}: {why}")).hint(EXPECTED))
 }
 
-fn bytes_of(path: &str) -> io::Result<Vec<u8>> {
+fn text_of(path: &str) -> io::Result<String> {
     let source: Box<dyn Read> = match path {
         "-" => Box::new(io::stdin()),
         path => Box::new(File::open(path)?),
     };
-    let mut bytes = Vec::new();
-    source.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    // Topic names and numbers are ASCII, and remarks may be in any encoding.
+    Ok(logd_text::Text::read(source, BYTES_MAX)?.lossy())
 }
 
 fn parse(text: &str, group: &str) -> Result<Offsets, String> {
-    // Spreadsheets put it in front.
-    let text = text.trim_start_matches('\u{feff}');
     let offsets = match text.trim_start().starts_with(['[', '{']) {
         true => from_json(text, group)?,
         false => from_lines(text, group)?,
@@ -180,7 +170,7 @@ mod tests {
     fn files_of_other_tools_are_read() {
         let seen = |text| parse(text, "g");
         assert_eq!(seen("\"orders\",0,42\r\n\r\norders,1,7"), Ok(offsets()));
-        let headed = "\u{feff}topic,partition,offset\norders, 0, 42\norders,1,7\n";
+        let headed = "topic,partition,offset\norders, 0, 42\norders,1,7\n";
         assert_eq!(seen(headed), Ok(offsets()));
     }
 

@@ -20,7 +20,9 @@ pub fn read(paths: &[PathBuf]) -> Result<SourceUsers, Failure> {
         let name = path.display().to_string();
         let result = match name.as_str() {
             "-" => input.read_file(&mut io::stdin()),
-            _ => input.read_file(&mut File::open(path).map_err(|error| Failure::io(&name, &error))?),
+            _ => {
+                input.read_file(&mut File::open(path).map_err(|error| Failure::io(&name, &error))?)
+            }
         };
         result.map_err(|why| unusable(format!("{name}: {why}")))?;
     }
