@@ -70,7 +70,9 @@ pub(super) async fn create_first_users(
         }
     }
     if config.file.is_some() {
-        info!("ignoring auth.first_user_file: the cluster is not new; manage its users with `logctl user`");
+        info!(
+            "ignoring auth.first_user_file: the cluster is not new; manage its users with `logctl user`"
+        );
     }
     Ok(())
 }
@@ -111,7 +113,11 @@ fn check_secret_files(config: &Config) -> Result<(), StartError> {
             && let Err(source) = text.checked()
         {
             let path = path.clone();
-            return Err(StartError::Encoding { setting, path, source });
+            return Err(StartError::Encoding {
+                setting,
+                path,
+                source,
+            });
         }
     }
     Ok(())

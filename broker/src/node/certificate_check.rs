@@ -6,7 +6,7 @@ use crate::cluster::DataDir;
 use crate::cluster::MembershipFile;
 use crate::config::start::{Config, ListenerConfig, TlsFiles, TlsMode};
 use crate::tls::{CertificateDefect, Material, TlsError, peer_defects};
-use logd_crypto::{TrustStore, RevocationLists, read_file};
+use logd_crypto::{RevocationLists, TrustStore, read_file};
 use rustls::pki_types::UnixTime;
 use std::mem::discriminant;
 use std::sync::Arc;
@@ -43,7 +43,8 @@ pub fn check_certificates(config: &Config) -> Result<Vec<String>, TlsError> {
     // `check_authentication` reports a file that cannot be used.
     let oauth_cas = config.oauth.as_ref().and_then(|o| o.ca_file.as_deref());
     let oauth_cas = oauth_cas.and_then(|path| TrustStore::parse(&read_file(path).ok()?, None).ok());
-    warnings.extend(oauth_cas.and_then(|trust| crate::tls::pinned_warning("oauth.ca_file", &trust)));
+    warnings
+        .extend(oauth_cas.and_then(|trust| crate::tls::pinned_warning("oauth.ca_file", &trust)));
     let mut trusted = Vec::new();
     for files in config.tls.iter().chain(own) {
         let mut material = match Material::read(files) {

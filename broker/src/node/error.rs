@@ -38,7 +38,7 @@ pub enum StartError {
     Encoding {
         setting: &'static str,
         path: PathBuf,
-        source: std::io::Error,
+        source: io::Error,
     },
     #[error("the first users cannot be created: {0}")]
     FirstUsersRefused(cluster::AlterAccessError),

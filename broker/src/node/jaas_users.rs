@@ -205,7 +205,9 @@ pub(super) fn check(config: &Config) -> Result<Vec<String>, JaasUsersError> {
 fn read_applied(path: &Path) -> Result<Option<Users>, JaasUsersError> {
     let read = fs::read(path).and_then(|bytes| {
         serde_json::from_slice::<Users>(&bytes).map_err(|_| {
-            io::Error::other("it is damaged: delete it, and compare `logctl user list` with those settings")
+            io::Error::other(
+                "it is damaged: delete it, and compare `logctl user list` with those settings",
+            )
         })
     });
     match read {
@@ -265,11 +267,18 @@ mod tests {
     #[test]
     fn without_a_record_the_entry_must_agree_with_a_cluster_that_has_had_users() {
         let cluster = stored(&[("ann", "a"), ("other", "b")]);
-        let plan = |users: &[(&str, &str)], cluster: &Users| Plan::new(&entry(users), None, cluster);
+        let plan =
+            |users: &[(&str, &str)], cluster: &Users| Plan::new(&entry(users), None, cluster);
         assert!(plan(&[("ann", "a")], &cluster).unwrap().is_empty());
         let error = plan(&[("ann", "leaked"), ("deleted", "c")], &cluster).unwrap_err();
-        assert!(error.to_string().contains(r#"["ann", "deleted"]"#), "{error}");
-        assert_eq!(plan(&[("ann", "a")], &Users::default()).unwrap().set, ["ann"]);
+        assert!(
+            error.to_string().contains(r#"["ann", "deleted"]"#),
+            "{error}"
+        );
+        assert_eq!(
+            plan(&[("ann", "a")], &Users::default()).unwrap().set,
+            ["ann"]
+        );
     }
 
     #[test]

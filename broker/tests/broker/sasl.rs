@@ -266,7 +266,10 @@ async fn a_restart_applies_what_has_changed_in_the_jaas_entry() {
         ("LOGD_COMPAT__KAFKA_ENVIRONMENT", "true"),
         ("LOGD_AUTH__CLEARTEXT_WITHOUT_TLS", "true"),
         ("KAFKA_LISTENERS", &listener),
-        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "CLIENT:SASL_PLAINTEXT"),
+        (
+            "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP",
+            "CLIENT:SASL_PLAINTEXT",
+        ),
         ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"),
         (ENTRY, &first),
     ];
@@ -275,10 +278,16 @@ async fn a_restart_applies_what_has_changed_in_the_jaas_entry() {
     let admin = client(&member, Login::plain("admin", "a")).build().admin();
     admin.delete_user("deleted").await.expect("deleted");
 
-    member.set(ENTRY, &entry(r#"user_billing="new" user_deleted="c" user_added="d""#));
+    member.set(
+        ENTRY,
+        &entry(r#"user_billing="new" user_deleted="c" user_added="d""#),
+    );
     let checked = member.config_check();
     let said = String::from_utf8_lossy(&checked.stdout);
-    assert!(said.contains(r#"deletes the users ["leaver"]"#), "{checked:?}");
+    assert!(
+        said.contains(r#"deletes the users ["leaver"]"#),
+        "{checked:?}"
+    );
     member.kill_and_restart();
     for (user, password) in [("admin", "a"), ("billing", "new"), ("added", "d")] {
         let client = client(&member, Login::plain(user, password));

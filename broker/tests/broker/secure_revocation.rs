@@ -429,17 +429,21 @@ async fn a_list_in_a_ca_file_applies_to_a_client_and_is_refused_by_a_broker() {
     let folder = pki.broker("one");
     let broker = Broker::start_with(&pki.closed(&folder));
     let ca_file = folder.join("ca.crt");
-    let authority = std::fs::read_to_string(&ca_file).expect("a CA");
-    let certificate = std::fs::read(folder.join("tls.crt")).expect("a certificate");
+    let authority = fs::read_to_string(&ca_file).expect("a CA");
+    let mut gone = about("gone", &[]);
+    gone.serial_number = Some(vec![7].into());
+    let certificate = fs::read(pki.sign("gone", &gone).join("tls.crt")).expect("a certificate");
     let chain = logd_proto::pem::certificates(&certificate).expect("PEM");
-    let (_, own) = x509_parser::parse_x509_certificate(&chain[0]).expect("a certificate");
-    let both = authority + &list(&pki, 2999, &[own.raw_serial()]);
+    let both = authority + &list(&pki, 2999, &[&[7]]);
     let trust = logd_crypto::TrustStore::parse(both.as_bytes(), None).expect("CAs");
     assert!(trust.revokes(&chain[0], &[]));
 
-    std::fs::write(&ca_file, both).expect("written");
+    fs::write(&ca_file, both).expect("written");
     let checked = broker.config_check();
     let said = String::from_utf8_lossy(&checked.stderr);
     assert!(!checked.status.success(), "{said}");
-    assert!(said.contains("move that to the file in tls.crl_file"), "{said}");
+    assert!(
+        said.contains("move that to the file in tls.crl_file"),
+        "{said}"
+    );
 }

@@ -33,9 +33,10 @@ impl<R: Read> Text<R> {
 impl<R: Read> Read for Text<R> {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
         let length = self.stream.read(to).map_err(|error| match error.kind() {
-            kind @ io::ErrorKind::InvalidData => {
-                io::Error::new(kind, format!("{error}; --exact stores its bytes as they are"))
-            }
+            kind @ io::ErrorKind::InvalidData => io::Error::new(
+                kind,
+                format!("{error}; --exact stores its bytes as they are"),
+            ),
             _ => error,
         })?;
         if let (Some(out), Some(encoding)) = (self.out.take(), self.stream.marked()) {

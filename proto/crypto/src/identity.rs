@@ -83,8 +83,9 @@ fn pem_key(contents: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'sta
         return Err(FormatError::TraditionalEncryption);
     }
     // The PEM parser does not know this label, and does not look inside a section.
-    let relabelled =
-        Text::decode(contents).lossy().replace("ENCRYPTED PRIVATE KEY", "PRIVATE KEY");
+    let relabelled = Text::decode(contents)
+        .lossy()
+        .replace("ENCRYPTED PRIVATE KEY", "PRIVATE KEY");
     let encrypted = pem::private_key(relabelled.as_bytes())?;
     pkcs12::decrypt_key(encrypted.secret_der(), password)
 }

@@ -56,7 +56,8 @@ impl Text {
     /// [`io::ErrorKind::InvalidData`], with the line and the encoding. No text has NUL, but UTF-16 without a mark and
     /// UTF-32 decode to it.
     pub fn checked(self) -> io::Result<String> {
-        let is_wrong = |c: char| c == '\0' || (self.is_malformed && c == char::REPLACEMENT_CHARACTER);
+        let is_wrong =
+            |c: char| c == '\0' || (self.is_malformed && c == char::REPLACEMENT_CHARACTER);
         let Some(at) = self.text.find(is_wrong) else {
             return Ok(self.text);
         };

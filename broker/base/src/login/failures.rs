@@ -6,8 +6,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// Clients must still be listening, or a wrong password looks like a dead broker. logctl waits for five seconds, and
-/// most libraries for ten.
+/// Clients must still be listening, or a wrong password looks like a dead broker. logctl waits for five seconds.
 const LONGEST: Duration = Duration::from_secs(2);
 
 /// Without a failure for this long, an address starts anew.

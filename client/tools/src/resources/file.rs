@@ -101,10 +101,7 @@ struct QuotaEntry {
 }
 
 /// Parses a file. Reports the first syntax or type error, or else a problem for every invalid entry.
-pub(super) fn parse(
-    text: &str,
-    passwords: PasswordReader<'_>,
-) -> Result<Resources, Vec<Problem>> {
+pub(super) fn parse(text: &str, passwords: PasswordReader<'_>) -> Result<Resources, Vec<Problem>> {
     let mut checker = Checker::new(text.as_bytes());
     let document: Document = toml::from_str(text).map_err(|error| {
         let array = "an array, such as [\"a\"] or [[topics]]";

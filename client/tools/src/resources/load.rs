@@ -37,8 +37,7 @@ impl Resources {
     /// As [`Resources::load`].
     pub fn read(source: impl Read, directory: &Path) -> Result<Resources, LoadError> {
         let text = Text::read(source, FILE_BYTES_MAX)?.checked()?;
-        file::parse(&text, &|source| password(source, directory))
-            .map_err(LoadError::Invalid)
+        file::parse(&text, &|source| password(source, directory)).map_err(LoadError::Invalid)
     }
 }
 

@@ -8,7 +8,12 @@ pub(in crate::config::start) trait Host {
     /// Kafka advertises it for a listener without a host.
     fn name(&self) -> String;
     fn exists(&self, path: &Path) -> bool;
-    fn read(&self, path: &Path) -> io::Result<Text>;
+    fn open(&self, path: &Path) -> io::Result<Text>;
+
+    /// For a file whose comments may be in any encoding; see [`Text::lossy`].
+    fn read(&self, path: &Path) -> io::Result<String> {
+        self.open(path).map(Text::lossy)
+    }
 }
 
 pub(in crate::config::start) struct LocalHost;
@@ -23,7 +28,7 @@ impl Host for LocalHost {
         path.exists()
     }
 
-    fn read(&self, path: &Path) -> io::Result<Text> {
+    fn open(&self, path: &Path) -> io::Result<Text> {
         Text::open(path)
     }
 }

@@ -108,7 +108,7 @@ fn library_defaults(t: &mut Translator<'_>, listener: &Property) {
     let path = named
         .as_ref()
         .map_or("/etc/krb5.conf", |option| &option.value);
-    let file = t.host.read(Path::new(path)).map(logd_text::Text::lossy);
+    let file = t.host.read(Path::new(path));
     let text = file.as_deref().unwrap_or_default();
     // The JVM ignores a value that is no number.
     if let Some(skew) =

@@ -111,9 +111,9 @@ impl Properties {
     /// `listener.name.LISTENER.NAME`.
     pub fn prefixed(&mut self, listener: &str, name: &str) -> Option<Property> {
         let exact = format!("listener.name.{listener}.{name}").to_lowercase();
-        let property = self.get(&normalize(&exact))?;
+        let property = self.get(&normalize(&exact));
         self.of_listeners.insert(exact);
-        Some(property)
+        property
     }
 
     /// The names in a file that the translation has taken the property `name` for. Those of a listener and a mechanism

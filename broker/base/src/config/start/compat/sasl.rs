@@ -241,7 +241,7 @@ fn jaas_file_section(
     listener: &Listener,
     mechanism: &str,
 ) -> Result<Vec<LoginModule>, String> {
-    let text = t.host.read(Path::new(path)).and_then(Text::checked);
+    let text = t.host.open(Path::new(path)).and_then(Text::checked);
     let text = text.map_err(|error| format!("{path}: {error}"))?;
     let mut sections = jaas::parse_file(&text).map_err(|error| format!("{path}, {error}"))?;
     let own = sections.remove(&format!("{}.KafkaServer", listener.name.to_lowercase()));
@@ -261,10 +261,14 @@ fn bitnami_users(t: &mut Translator<'_>) -> Users {
         return Users::new();
     };
     let passwords = match t.properties.get("client.passwords.file") {
-        Some(file) => t.host.read(Path::new(&file.value)).and_then(Text::checked).unwrap_or_else(|error| {
-            t.refuse(&file, format!("{}: {error}", file.value));
-            String::new()
-        }),
+        Some(file) => t
+            .host
+            .open(Path::new(&file.value))
+            .and_then(Text::checked)
+            .unwrap_or_else(|error| {
+                t.refuse(&file, format!("{}: {error}", file.value));
+                String::new()
+            }),
         None => t
             .properties
             .get("client.passwords")

@@ -8,7 +8,6 @@ use super::translator::Translator;
 use crate::config::sections::compat::CompatConfig;
 use crate::config::start::origin::{LoadError, Origin};
 use crate::config::start::services::is_about_a_service;
-use logd_text::Text;
 use std::path::{Path, PathBuf};
 
 const PREFIX: &str = "KAFKA_";
@@ -224,7 +223,7 @@ fn warn_of_ignored(t: &mut Translator<'_>, variables: &[&(String, String)]) {
 
 fn read_file(t: &mut Translator<'_>, path: PathBuf) -> Vec<Line> {
     let mut lines = Vec::new();
-    let parse = |text: Text| logd_properties::parse(&text.lossy()).map_err(std::io::Error::other);
+    let parse = |text: String| logd_properties::parse(&text).map_err(std::io::Error::other);
     match t.host.read(&path).and_then(parse) {
         Ok(entries) => {
             for entry in entries {
@@ -237,7 +236,10 @@ fn read_file(t: &mut Translator<'_>, path: PathBuf) -> Vec<Line> {
                 let name = normalize(&entry.name);
                 lines.push(Line {
                     written: entry.name,
-                    replaces: t.properties.peek(&name).is_some(),
+                    replaces: t
+                        .properties
+                        .peek(&name)
+                        .is_some_and(|p| p.value != entry.value),
                     property: Property {
                         name: name.clone(),
                         value: entry.value.clone(),

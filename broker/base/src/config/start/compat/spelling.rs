@@ -14,7 +14,7 @@ pub(super) struct Line {
     /// Its name, as written.
     pub written: String,
     pub property: Property,
-    /// Whether an earlier line has set the same property.
+    /// Whether an earlier line has given the same property another value.
     pub replaces: bool,
 }
 
@@ -23,7 +23,9 @@ pub(super) fn refuse_inexact(t: &mut Translator<'_>, lines: &[Line]) {
     for line in lines {
         let property = &line.property;
         let is_effective = match t.properties.peek(&property.name) {
-            Some(last) => last.origin == property.origin && !t.is_ignored(property),
+            Some(last) => {
+                last.origin == property.origin && (line.replaces || !t.is_ignored(property))
+            }
             None => property.is_unset() && line.replaces,
         };
         if !is_effective {
@@ -34,8 +36,9 @@ pub(super) fn refuse_inexact(t: &mut Translator<'_>, lines: &[Line]) {
         if ONLY_VARIABLES.contains(&property.name.as_str()) {
             t.refuse(property, "Kafka ignores it in this file: remove the line");
         } else if let Some(exact) = exact.iter().find(|exact| *exact != written) {
-            let why =
-                format!("Kafka ignores the name {written}: remove the line, or write {exact} to apply it");
+            let why = format!(
+                "Kafka ignores the name {written}: remove the line, or write {exact} to apply it"
+            );
             t.refuse(property, why);
         }
     }

@@ -26,9 +26,11 @@ impl Host for FakeHost<'_> {
             .any(|file| Path::new(file.0).starts_with(path))
     }
 
-    fn read(&self, path: &Path) -> io::Result<Text> {
+    fn open(&self, path: &Path) -> io::Result<Text> {
         let file = self.0.iter().find(|file| Path::new(file.0) == path);
-        Ok(Text::decode(file.ok_or(io::ErrorKind::NotFound)?.1.as_bytes()))
+        Ok(Text::decode(
+            file.ok_or(io::ErrorKind::NotFound)?.1.as_bytes(),
+        ))
     }
 }
 

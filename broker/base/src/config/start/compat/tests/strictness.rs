@@ -410,7 +410,10 @@ fn a_line_that_kafka_ignores_for_its_name_is_never_applied() {
     ] {
         let error = file(&format!("{written}={value}")).err().unwrap();
         let expected = format!("ignores the name {written}: remove the line, or write {exact} ");
-        assert!(error.contains("/p:5") && error.contains(&expected), "{error}");
+        assert!(
+            error.contains("/p:5") && error.contains(&expected),
+            "{error}"
+        );
         file(&format!("{exact}={value}")).unwrap();
     }
     refused(file("create.topics=a:1:1"), "Kafka ignores it in this file");
