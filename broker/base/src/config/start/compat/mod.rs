@@ -22,6 +22,7 @@ mod spelling;
 mod tests;
 mod tls;
 mod translator;
+mod unapplied;
 
 pub(super) use host::{Host, LocalHost};
 pub(super) use inline::InlineSecrets;

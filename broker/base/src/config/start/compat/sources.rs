@@ -5,6 +5,7 @@ use super::host::Host;
 use super::properties::{BITNAMI_PREFIX, JAAS_FILE, Property, normalize};
 use super::spelling::{Line, refuse_inexact};
 use super::translator::Translator;
+use super::unapplied;
 use crate::config::sections::compat::CompatConfig;
 use crate::config::start::origin::{LoadError, Origin};
 use crate::config::start::services::is_about_a_service;
@@ -108,6 +109,7 @@ pub(super) fn read(
         (doubtful.file, image) = (file, mounted_for);
     }
     if !compat.kafka_environment {
+        unapplied::check_variables(t, compat, &variables);
         warn_of_ignored(t, &variables);
         return doubtful;
     }
@@ -179,6 +181,9 @@ fn choose_file(t: &mut Translator<'_>, compat: &CompatConfig) -> Option<(PathBuf
     let known = known.chain(OTHER_PROPERTIES);
     let unread = known.filter(|path| exists(path) && chosen.is_none_or(|c| c.0 != *path));
     let unread: Vec<&str> = unread.collect();
+    if chosen.is_none() {
+        unapplied::check_files(t, compat, &unread);
+    }
     if !unread.is_empty() {
         t.result.warnings.push(format!(
             "ignoring {}: LOGD_COMPAT__SERVER_PROPERTIES names the one file to apply",

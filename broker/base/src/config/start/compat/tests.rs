@@ -1,6 +1,7 @@
 mod broker_settings;
 mod kerberos;
 mod strictness;
+mod unapplied;
 
 use super::host::Host;
 use super::translator::IMAGE_DEFAULTS;

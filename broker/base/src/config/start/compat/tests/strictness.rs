@@ -21,8 +21,7 @@ fn a_mounted_file_is_read_or_named() {
         let loaded = load(&[SWITCH], &file).unwrap();
         assert_eq!(loaded.raw.topics.retention_ms, -1, "{path}");
         assert_eq!(loaded.warnings, [""; 0]);
-        let without_switch = load(&[&dockerfile_variables()], &file).unwrap();
-        assert!(without_switch.warnings[0].contains(path));
+        refused(load(&[&dockerfile_variables()], &file), path);
         let beside = [file[0], ("/p", "")];
         let other = load(&[SWITCH, "LOGD_COMPAT__SERVER_PROPERTIES=/p"], &beside).unwrap();
         assert!(other.warnings[0].contains(path));
