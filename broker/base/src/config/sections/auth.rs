@@ -13,6 +13,8 @@ use std::time::Duration;
 settings! {
     [auth] RawAuth => AuthConfig {
         acls: Acls,
+        /// `acls` follows from this broker's listeners, so other brokers may have another value.
+        acls_is_auto: bool,
         policy: Policy,
     };
 
@@ -30,6 +32,10 @@ settings! {
     /// Require authentication; false: unauthenticated clients connect as User:ANONYMOUS. The default
     /// concerns only listeners that offer SASL or mTLS; an explicit true closes the others.
     required: bool = true, dynamic => ();
+
+    /// Ports that need no login beyond loopback, although another listener requires one: admin, and
+    /// zookeeper, s3 or schema_registry if they have no login method.
+    open_ports: Vec<String> = vec![] => (open_ports: Vec<String> = open_ports);
 
     /// ACL authorization. on: enforced; log: denials are logged but not enforced; off; auto: on if
     /// any listener authenticates clients.
@@ -57,6 +63,25 @@ settings! {
     /// Maximum request size before authentication.
     frame_bytes_max: usize = 64 << 10, range 1024..=16 << 20, alias "sasl.server.max.receive.size",
         dynamic;
+}
+
+impl RawAuth {
+    /// Whether `auth.open_ports` names this port.
+    pub(crate) fn opens(&self, port: &str) -> bool {
+        self.open_ports.iter().any(|open| open == port)
+    }
+}
+
+fn open_ports(ports: &[String]) -> Result<Vec<String>, ConfigError> {
+    const KNOWN: [&str; 4] = ["admin", "zookeeper", "s3", "schema_registry"];
+    if let Some(port) = ports.iter().find(|port| !KNOWN.contains(&port.as_str())) {
+        let allowed = format!(
+            "one of {}. A Kafka listener has required = false instead, and the inter-broker port rpc.tls = \"off\"",
+            KNOWN.join(", ")
+        );
+        return Err(ConfigError::invalid("auth.open_ports", port, &allowed));
+    }
+    Ok(ports.to_vec())
 }
 
 fn certificate_rules(text: &str) -> Result<CertificateRules, ConfigError> {

@@ -24,7 +24,8 @@ settings! {
     seeds: Vec<String> = vec![] => (seeds: Vec<String> = seeds);
 
     /// Allow listening beyond loopback without TLS and authentication: anyone who connects can
-    /// read, write and delete everything.
+    /// read, write and delete everything. Once a listener requires a login, each other port must
+    /// also be opened by a setting of its own.
     insecure: bool = false, security;
 
     /// Time allowed for a graceful shutdown to complete in-flight requests.

@@ -26,7 +26,7 @@ settings! {
 
     /// Mutual TLS (mTLS) on the inter-broker listener, for brokers and operators. on: required;
     /// optional: plaintext is also accepted; off; auto: on if a certificate and tls.ca_file are
-    /// set. The flag overrides dynamic configuration.
+    /// set. Beyond loopback, a broker with logins needs mTLS or an explicit value. The flag overrides dynamic configuration.
     tls: String = AUTO, dynamic, security => ();
 
     /// Subject alternative name patterns that identify a broker certificate: uri:logd://broker/*,

@@ -14,9 +14,10 @@ use crate::config::setting::{AUTO, Setting};
 use logd_proto::rpc::internal::admin;
 use std::fmt;
 
-/// Why a broker cannot enforce `rpc.tls=on`.
-pub const NO_RPC_CERTIFICATES: &str = "the cluster has logd.rpc.tls=on, but this broker lacks tls.cert_file or tls.ca_file: restore \
-     them, or override the setting with --rpc-tls off (beyond loopback, with --insecure)";
+/// Why a broker cannot enforce mTLS on its inter-broker port.
+pub const NO_RPC_CERTIFICATES: &str = "the inter-broker port needs mTLS, because the cluster has logd.rpc.tls=on or its dynamic \
+     settings require a login or an ACL, but this broker lacks tls.cert_file or tls.ca_file: set them, or open the port to \
+     everybody with --rpc-tls off (beyond loopback, with --insecure)";
 
 /// A dynamic security setting as it is stored for this broker, or a static `auth.required = true`.
 #[derive(Debug)]
@@ -96,6 +97,7 @@ impl Config {
             .iter()
             .filter_map(|s| self.ineffective(applied, s, forced.contains(&s.to_string())));
         self.ineffective_settings = ineffective.collect();
+        self.close_unguarded_ports(applied);
     }
 
     pub fn closed_ports(&self) -> Vec<ClosedPort> {
@@ -103,7 +105,9 @@ impl Config {
             .listeners()
             .map(|l| (l.name.as_str(), l.terms.closed.as_deref()));
         let rpc = self.rpc.tls == TlsMode::On && !self.has_rpc_certificates();
-        let ports = listeners.chain([("rpc", rpc.then_some(NO_RPC_CERTIFICATES))]);
+        let unguarded = self.unguarded_ports.iter().find(|open| open.port == "rpc");
+        let reason = unguarded.map_or(NO_RPC_CERTIFICATES, |open| open.reason.as_str());
+        let ports = listeners.chain([("rpc", rpc.then_some(reason))]);
         let closed = ports.filter_map(|(port, reason)| {
             Some(ClosedPort {
                 port: port.to_owned(),

@@ -33,6 +33,8 @@ pub struct LoadedConfig {
     inline: InlineSecrets,
     /// Only the container image's default would open the admin port, and Kafka's configuration restricts access.
     closes_admin_port: bool,
+    /// The inter-broker port is on loopback instead of the container image's default address.
+    keeps_rpc_local: bool,
     /// Whether the file was read. If not, mistakes in values may only be due to what it would have
     /// said.
     pub is_whole: bool,
@@ -48,6 +50,11 @@ impl LoadedConfig {
         self.inline.clone().apply(&mut config);
         config.admin.probes_only |= self.closes_admin_port && !config.admin.addr.ip().is_loopback();
         config.warnings.extend(self.warnings.iter().cloned());
+        if self.keeps_rpc_local {
+            let note = "the inter-broker listener stays on loopback, because clients need a login or an ACL and this is the \
+                        only broker: set tls.ca_file for mTLS, or LOGD_RPC__TLS=off to open it to its network";
+            config.notes.push(note.to_owned());
+        }
         // A file from `logd config print` names every setting, so an empty one in it has not gone missing.
         let is_set = |key| self.origins.get(key).is_some_and(|o| *o != Origin::Default);
         let is_in_file = |key| matches!(self.origins.get(key), Some(Origin::File(..)));
@@ -66,6 +73,23 @@ impl LoadedConfig {
             }
         }
         Ok(config)
+    }
+
+    /// Moves the image's inter-broker port to loopback if it would stop the start, and no other broker needs it.
+    fn keep_rpc_local(&mut self, native: &NativeSettings) {
+        let is_alone = self.raw.node.seeds.is_empty() && self.raw.rpc.advertise.is_empty();
+        if !is_alone || !native.is_from_image("rpc.addr") {
+            return;
+        }
+        let Ok(mut config) = self.resolve() else {
+            return;
+        };
+        let unguarded = config.check_open_ports();
+        if unguarded.iter().any(|open| open.port == "rpc") {
+            self.raw.rpc.addr = format!("127.0.0.1:{}", config.rpc.addr.port());
+            self.origins.insert("rpc.addr".to_owned(), Origin::Default);
+            self.keeps_rpc_local = true;
+        }
     }
 
     /// A mistake in a value, behind the place where the value was set.
@@ -141,16 +165,21 @@ pub(super) fn load_on(
     let mut translation = compat::translate(&raw.compat, &of_kafka, &native, host);
     let is_translated = translation.errors.is_empty();
     loader.apply_translation(&mut translation);
-    let loaded = LoadedConfig {
+    let closes_admin_port = translation.restricts_access
+        && native.is_from_image("node.insecure")
+        && !loader.raw.auth.opens("admin");
+    let mut loaded = LoadedConfig {
         raw: loader.raw,
         warnings: translation.warnings,
         inline: translation.inline,
-        closes_admin_port: translation.restricts_access && native.is_from_image("node.insecure"),
+        closes_admin_port,
+        keeps_rpc_local: false,
         origins: loader.origins,
         services,
         without_effect: loader.without_effect,
         is_whole: is_translated && !loader.errors.iter().any(LoadError::is_of_whole_file),
     };
+    loaded.keep_rpc_local(&native);
     (loaded, loader.errors)
 }
 

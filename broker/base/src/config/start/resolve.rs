@@ -1,6 +1,7 @@
 //! Builds the validated [`Config`] from all sections, at startup and after a dynamic change.
 
 use super::listeners::{self, check_exposure, service_address, service_listener, socket_address};
+use super::open_ports::UnguardedPort;
 use super::ranges::check_ranges;
 use super::{security, tls_files};
 use crate::config::convert::optional;
@@ -57,6 +58,8 @@ pub struct Config {
     /// Settings that are correct but may surprise; logged at startup.
     pub notes: Vec<String>,
     pub ineffective_settings: Vec<IneffectiveSetting>,
+    /// Ports that are closed, because they would be a way around another port's login.
+    pub unguarded_ports: Vec<UnguardedPort>,
     /// The static configuration says `auth.required = true` itself, and does not merely leave the default.
     pub requires_login: bool,
     /// The static configuration. Dynamic changes do not alter it.
@@ -183,6 +186,7 @@ impl Config {
             warnings: Vec::new(),
             notes: Vec::new(),
             ineffective_settings: Vec::new(),
+            unguarded_ports: Vec::new(),
             requires_login: false,
             written: started.clone(),
             connections_room: usize::MAX,
@@ -217,7 +221,7 @@ impl Config {
         next.warnings.clone_from(&self.warnings);
         next.notes.clone_from(&self.notes);
         next.requires_login = self.requires_login;
-        next.admin.probes_only = self.admin.probes_only;
+        next.admin.probes_only |= self.admin.probes_only;
         next.storage.open_segments_max = self.storage.open_segments_max;
         next.connections_room = self.connections_room;
         next.limits.max_connections = next.limits.max_connections.min(self.connections_room);

@@ -265,7 +265,7 @@ pub(super) fn auth(raw: &RawConfig, authenticates: bool) -> Result<AuthConfig, C
         super_users: super_users.map(str::to_owned).collect(),
         allow_if_no_acl: a.allow_if_no_acl,
     };
-    AuthConfig::resolve(a, acls, policy)
+    AuthConfig::resolve(a, acls, a.acls == AUTO, policy)
 }
 
 #[cfg(test)]

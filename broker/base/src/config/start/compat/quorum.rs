@@ -141,7 +141,9 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &Listeners) -> RpcPla
             }
         }
         None => {
-            set_plaintext(t, &source.origin);
+            if !has_own_access_rules(t) {
+                set_plaintext(t, &source.origin);
+            }
             let bind = native_addr.or(endpoint.map(|e| e.bind));
             let in_image = t.native.is_from_image("rpc.addr");
             RpcPlan {
@@ -154,7 +156,8 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &Listeners) -> RpcPla
 
 /// Kafka's plaintext listeners between nodes are open too, but they do not serve every operator command.
 pub(super) fn warn_if_open(t: &mut Translator<'_>, plan: &RpcPlan) {
-    let is_chosen = t.native.has("rpc.tls") || t.native.has("tls.ca_file");
+    let is_chosen =
+        t.native.has("rpc.tls") || t.native.has("tls.ca_file") || has_own_access_rules(t);
     if plan.is_exposed && t.result.restricts_access && !is_chosen {
         t.result.warnings.push(
             "the inter-broker listener is plaintext, as Kafka's was: anyone who can reach it bypasses logins and ACLs. \
@@ -162,6 +165,12 @@ pub(super) fn warn_if_open(t: &mut Translator<'_>, plan: &RpcPlan) {
                 .to_owned(),
         );
     }
+}
+
+/// Whether logd's own settings add logins or ACLs. Kafka's plaintext listeners then do not count as opening the port.
+fn has_own_access_rules(t: &Translator<'_>) -> bool {
+    let mechanisms = t.native.get("auth.mechanisms");
+    mechanisms.is_some_and(|names| !names.is_empty()) || t.native.get("auth.acls") == Some("on")
 }
 
 /// Keeps Kafka's keystore and truststore from turning mTLS on. logd's own CA file still does.
