@@ -19,6 +19,7 @@ use logd_base::config::start::Acls;
 use logd_base::metrics;
 use logd_cluster::View;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Instant;
 use tracing::info;
 
@@ -68,7 +69,9 @@ impl<'a> Requester<'a> {
 pub struct Authorizer {
     metadata: View,
     settings: DynamicConfig,
-    denials: RecentDenials,
+    denials: Arc<RecentDenials>,
+    /// `auth.acls = "auto"` means on, whatever listeners this broker has.
+    enforces_auto: bool,
 }
 
 impl Authorizer {
@@ -76,7 +79,20 @@ impl Authorizer {
         Self {
             metadata,
             settings,
-            denials: RecentDenials::default(),
+            denials: Arc::default(),
+            enforces_auto: false,
+        }
+    }
+
+    /// The authorizer for clients that a broker which enforces ACLs has relayed to this one. That broker's listeners decide
+    /// what `auto` means for them.
+    #[must_use]
+    pub fn enforcing_auto(&self) -> Self {
+        Self {
+            metadata: self.metadata.clone(),
+            settings: self.settings.clone(),
+            denials: self.denials.clone(),
+            enforces_auto: true,
         }
     }
 
@@ -87,7 +103,22 @@ impl Authorizer {
 
     /// The current value of `auth.acls`.
     pub fn mode(&self) -> Acls {
-        self.settings.snapshot().config.auth.acls
+        let auth = &self.settings.snapshot().config.auth;
+        match self.enforces_auto && auth.acls_is_auto {
+            true => Acls::On,
+            false => auth.acls,
+        }
+    }
+
+    /// Resolves when `auth.acls` is `auto`, and means something other than `known` on this broker.
+    pub async fn auto_mode_changed(&self, known: Acls) {
+        let mut settings = self.settings.watch();
+        let changed =
+            settings.wait_for(|now| now.config.auth.acls_is_auto && now.config.auth.acls != known);
+        let is_stopping = changed.await.is_err();
+        if is_stopping {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// Whether the principal is listed in `auth.super_users`, whatever the mode.

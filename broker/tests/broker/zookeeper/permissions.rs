@@ -1,10 +1,12 @@
 //! `tree:` ACLs, node ACLs that name logins, and four-letter commands on a secured cluster.
 
-use super::client::{Client, create, get, set};
+use super::client::{Client, command, create, get, set};
 use super::secured::{SecuredEnsemble, rule, subtree};
+use super::settings;
 use crate::common::access::{ALLOW, DENY};
-use crate::common::metric;
 use crate::common::pki::ADMIN;
+use crate::common::requests::{SET, alter_or_try};
+use crate::common::{Broker, free_addresses, free_port, metric, until_seen};
 use logd::access::{Kind, Operation};
 use logd_proto::zookeeper::{
     Acl, AddWatchMode, CreateMode, ErrorCode, Id, Permissions, Reply, Request,
@@ -211,4 +213,60 @@ async fn node_acls_apply_beside_the_grant_and_commands_need_describe() {
             );
         }
     }
+}
+
+#[tokio::test]
+async fn a_leader_without_logins_enforces_the_acls_of_the_clients_broker() {
+    let (places, port) = ([(); 3].map(|()| free_addresses()), free_port());
+    let seeds = places.map(|place| place[2].to_string()).join(",");
+    // Only the ZooKeeper port gets the mechanisms, so `auth.acls = "auto"` means off on the other brokers.
+    let directory = tempfile::tempdir().expect("a directory");
+    let members = [0, 1, 2].map(|index: usize| {
+        let file = directory.path().join(index.to_string());
+        let text = format!(
+            "auth.required = false\nauth.super_users = 'User:root'\nbalance.leader_return_delay_ms = 3600000\n\
+             kafka.listeners = [{{ name = 'open', addr = '{}', mechanisms = [] }}]",
+            places[index][0]
+        );
+        std::fs::write(&file, text).expect("written");
+        let mut settings = match index {
+            0 => settings(port, &[]),
+            _ => Vec::new(),
+        };
+        settings.push(("--config", file.display().to_string()));
+        Broker::spawn_with(places[index], &seeds, &settings)
+    });
+    members.iter().for_each(Broker::wait);
+    Client::connect(port).await;
+    let tree = async || members[1].describe("__tree").await;
+    until_seen("the tree's replicas", tree, |tree| {
+        tree.len() == 1 && tree[0].is_whole()
+    })
+    .await;
+    if command(port, "srvr").await.contains("Mode: leader") {
+        let tree = members[1].describe("__tree").await.remove(0);
+        let other = tree.replicas.iter().find(|id| **id != tree.leader);
+        members[1]
+            .transfer_leader("__tree", *other.expect("a follower"))
+            .await;
+    }
+    let summary = async || command(port, "srvr").await;
+    until_seen("a remote leader", summary, |text| {
+        text.contains("Mode: follower")
+    })
+    .await;
+    let mut client = Client::connect(port).await;
+    create_all(&mut client, &["/before"]).await;
+
+    let logins = [("sasl.enabled.mechanisms", SET, Some("SCRAM-SHA-512"))];
+    let mut socket = members[0].connect().await;
+    assert_eq!(
+        alter_or_try(&mut socket, (4, ""), &logins, false).await.0,
+        0
+    );
+    client.replies_until_closed().await;
+    let mut client = client.resume(port).await;
+    assert_eq!(client.call(&persistent("/after")).await, DENIED);
+    assert_eq!(client.call(&get("/before", false)).await, DENIED);
+    assert!(command(port, "srvr").await.contains("Mode: follower"));
 }

@@ -20,12 +20,20 @@ const CONSOLE: &str = "logd:console";
 
 #[derive(Debug, Clone)]
 pub struct Access {
-    authorizer: Arc<Authorizer>,
+    pub(super) authorizer: Arc<Authorizer>,
 }
 
 impl Access {
     pub fn new(authorizer: Arc<Authorizer>) -> Self {
         Self { authorizer }
+    }
+
+    /// The rules for one connection. Which broker leads the tree must not decide whether ACLs apply to it.
+    pub(super) fn for_client(&self, credentials: &Credentials) -> Self {
+        match credentials.is_subject_to_acls {
+            true => Self::new(Arc::new(self.authorizer.enforcing_auto())),
+            false => self.clone(),
+        }
     }
 
     /// How far the client has authenticated at its handshake.

@@ -195,6 +195,7 @@ async fn converse(
     let router = &port.parts.router;
     let Route {
         leader,
+        acls,
         requests,
         responses,
     } = router
@@ -215,6 +216,7 @@ async fn converse(
         ended = &mut writing => return ended,
         ended = reader.forward(requests, &accounting) => ended,
         () = router.leader_changed(leader), if is_relayed => return Err(CloseReason::LeaderChanged),
+        () = router.local.access.authorizer.auto_mode_changed(acls), if is_relayed => return Err(CloseReason::Login),
     };
     // The tree closes the connection after it has answered the requests that it got.
     drop(timeout(LINGER, writing).await);

@@ -14,6 +14,8 @@ pub struct Credentials {
     pub(super) proof: Proof,
     /// The client is a viewer of the console.
     pub(super) from_console: bool,
+    /// The broker that relays the client enforces ACLs. It counts only at the handshake.
+    pub(super) is_subject_to_acls: bool,
 }
 
 /// How a client has proved its principal.
@@ -73,6 +75,9 @@ struct EncodedCredentials {
     /// Only changes the audit log, so older builds may ignore it.
     #[prost(bool, tag = "7")]
     from_console: bool,
+    /// A leader that ignores it goes by its own `auth.acls` alone.
+    #[prost(bool, tag = "8")]
+    is_subject_to_acls: bool,
 }
 
 impl Credentials {
@@ -83,6 +88,7 @@ impl Credentials {
             principal,
             proof: Proof::Anonymous,
             from_console: true,
+            is_subject_to_acls: false,
         }
     }
 
@@ -117,6 +123,7 @@ impl Credentials {
             peer: self.peer.to_string(),
             names: self.principal.names().map(str::to_owned).collect(),
             from_console: self.from_console,
+            is_subject_to_acls: self.is_subject_to_acls,
             ..EncodedCredentials::default()
         };
         encoded.proof = match &self.proof {
@@ -166,6 +173,7 @@ impl Credentials {
             principal,
             proof,
             from_console: encoded.from_console,
+            is_subject_to_acls: encoded.is_subject_to_acls,
         })
     }
 }
@@ -197,6 +205,7 @@ mod tests {
                 principal: Principal::user("ann").with_alias("anne"),
                 proof,
                 from_console: true,
+                is_subject_to_acls: true,
             };
             assert!(!format!("{credentials:?}").contains("c2VjcmV0"));
             assert_eq!(

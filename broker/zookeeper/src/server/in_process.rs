@@ -33,6 +33,7 @@ async fn serve(router: Arc<Router>, credentials: Credentials, stream: DuplexStre
     let abandoned = async { drop(reader.read_u8().await) };
     let Route {
         leader,
+        acls,
         mut requests,
         mut responses,
     } = router
@@ -54,6 +55,7 @@ async fn serve(router: Arc<Router>, credentials: Credentials, stream: DuplexStre
         ended = upstream => ended,
         ended = downstream => ended,
         () = router.leader_changed(leader) => None,
+        () = router.local.access.authorizer.auto_mode_changed(acls) => None,
     }
 }
 

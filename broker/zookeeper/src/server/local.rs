@@ -34,15 +34,16 @@ impl LocalTree {
         credentials: &Credentials,
         broker: i32,
     ) -> Result<(LocalSender, ResponseReceiver), CoordinatorError> {
+        let access = self.access.for_client(credentials);
         let client = Client {
             address: credentials.peer(),
             broker,
-            login: self.access.login(credentials),
+            login: access.login(credentials),
         };
         let (sender, receiver) = self.tree.connect(request, client).await?;
         let sender = LocalSender {
             sender: Arc::new(sender),
-            access: self.access.clone(),
+            access,
             user_watch: JoinSet::new(),
         };
         Ok((sender, receiver))

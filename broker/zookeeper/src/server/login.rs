@@ -123,6 +123,7 @@ impl Authenticator {
                 principal,
                 proof,
                 from_console: false,
+                is_subject_to_acls: false,
             },
             resumes_session: false,
             failed_attempts: 0,

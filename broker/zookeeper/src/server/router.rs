@@ -6,6 +6,7 @@ use super::local::{ClientInput, LocalSender, LocalTree};
 use super::relay;
 use crate::tree::{ConnectionClosed, Leader, ResponseReceiver, TOPIC};
 use bytes::Bytes;
+use logd_base::config::start::Acls;
 use logd_cluster::Cluster;
 use logd_proto::zookeeper::ConnectRequest;
 use logd_replication::peers::{Peers, TunnelDialer, TunnelReceiver, TunnelSender};
@@ -78,6 +79,8 @@ impl Responses {
 /// A client's connection to the leader.
 pub(super) struct Route {
     pub leader: Leader,
+    /// This broker's mode, as a remote leader was told it. After a change, the client must connect again.
+    pub acls: Acls,
     pub requests: Requests,
     pub responses: Responses,
 }
@@ -163,7 +166,12 @@ impl Router {
     ) -> Result<Route, RouteError> {
         let broker = self.cluster.node_id();
         let attempt = |leader| async move {
+            let acls = self.local.access.authorizer.mode();
             let (requests, responses) = if let Leader::Remote(remote) = leader {
+                let credentials = &Credentials {
+                    is_subject_to_acls: acls == Acls::On,
+                    ..credentials.clone()
+                };
                 let mut tunnel = self
                     .dialer
                     .open(remote.disk)
@@ -181,6 +189,7 @@ impl Router {
             };
             Ok(Route {
                 leader,
+                acls,
                 requests,
                 responses,
             })
