@@ -2,6 +2,7 @@
 
 pub mod banner;
 mod documented;
+pub mod file_modes;
 pub mod healthcheck;
 
 use crate::config::live::{Applies, ConfigSnapshot, SETTINGS};
@@ -182,6 +183,8 @@ impl Flags {
         all_right(wrong)?;
         let mut config = loaded.resolve().context(UNUSABLE)?;
         config.rpc.by_flag = self.rpc_tls.is_some();
+        let unguarded = config.check_open_ports().into_iter();
+        all_right(unguarded.map(|port| port.reason).collect())?;
         config.limits.requests_in_flight_is_set =
             loaded.origins.get("limits.requests_in_flight") != Some(&Origin::Default);
         config.notes.extend(loaded.without_effect);
@@ -283,6 +286,18 @@ pub fn check(flags: &Flags) -> anyhow::Result<String> {
     config.warnings.extend(tls_warnings);
     let login_warnings = crate::node::check_authentication(&config).context(UNUSABLE)?;
     config.warnings.extend(login_warnings);
+    if let Some(path) = &config.admin.token_file {
+        let unreadable = |why| {
+            Mistakes(vec![format!(
+                "`admin.token_file`: {}: {why}",
+                path.display()
+            )])
+        };
+        crate::admin::read_token(path)
+            .map_err(unreadable)
+            .context(UNUSABLE)?;
+    }
+    config.notes.extend(file_modes::notes(&config));
     let enforced = crate::node::with_stored_settings(&config).unwrap_or_else(|why| {
         config.warnings.push(format!(
             "the dynamic settings in the data directory were not checked, and could close a port; run this as the broker's user: {why}"

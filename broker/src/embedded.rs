@@ -69,7 +69,10 @@ impl Broker {
 }
 
 fn start(settings: &[(&'static str, &str)], timeout: Duration) -> anyhow::Result<Broker> {
-    let data = Arc::new(tempfile::Builder::new().prefix("logd-").tempdir()?);
+    // The umask belongs to the application.
+    let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+    let mut directory = tempfile::Builder::new();
+    let data = Arc::new(directory.prefix("logd-").permissions(private).tempdir()?);
     let defaults = [
         (
             "node.data_dir",

@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use logd::cli::banner;
+use logd::cli::file_modes;
 use logd::cli::healthcheck::{self, Verdict};
 use logd::cli::{Cli, Command, ConfigAction, check, print, print_with_docs};
 use logd::config::start::{Config, LoadError, Mistakes};
@@ -35,6 +36,7 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
 });
 
 fn main() -> ExitCode {
+    file_modes::restrict_umask();
     let cli = Cli::of_process(&VERSION);
     let checks = matches!(
         cli.command,
@@ -121,6 +123,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             logging::start(&config)?;
             logging::report_panics();
             open_files::fit(&mut config, open_files::raise_limit());
+            file_modes::restrict_existing(&config).context("logd cannot start")?;
             runtime()?.block_on(serve(config))
         }
     }

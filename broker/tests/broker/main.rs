@@ -34,6 +34,8 @@ mod every_admin_version;
 mod every_version;
 mod feature_level;
 mod fetch_traps;
+#[cfg(feature = "tiered")]
+mod file_modes;
 mod group_configs;
 mod group_lag;
 mod in_sync_replicas;

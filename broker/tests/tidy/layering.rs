@@ -12,7 +12,7 @@ const CORE_CRATES: &[&str] = &["broker/base/src", "broker/replication/src", "bro
 
 const CORE: Layers = &[
     ("main", &["cli", "config", "metrics", "node"]),
-    ("cli", &["config", "node"]),
+    ("cli", &["admin", "config", "node"]),
     ("embedded", &["config", "node"]),
     (
         "node",
