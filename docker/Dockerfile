@@ -25,6 +25,7 @@ FROM scratch
 COPY --from=build /out/ /
 USER 65532:65532
 # LOGD_NODE__INSECURE allows unauthenticated listeners: only the container network and published ports limit access.
+# Once a listener requires a login, it opens no other port.
 # The broker advertises localhost; set LOGD_KAFKA__LISTENERS for other addresses.
 ENV PATH=/usr/local/bin \
     LOGD_COMPAT__CONTAINER_IMAGE=true \
