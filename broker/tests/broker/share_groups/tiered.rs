@@ -15,7 +15,8 @@ async fn a_group_gets_every_record_written_after_each_restore() {
         let broker = bucket.broker(&[]).await;
         let mut admin = broker.connect().await;
         if nth == 0 {
-            broker.create(TOPIC, &[&[1]]).await;
+            let excluded = [("logd.backup.enable", "false")];
+            broker.create_with(TOPIC, &[&[1]], &excluded).await;
             configure(&mut admin, &EARLIEST).await;
         } else {
             restore(&broker, &buckets[nth - 1].url(), "", "")
