@@ -48,10 +48,8 @@ metadata:
 spec:
   serviceName: logd-brokers
   replicas: 3
-  # A new cluster forms only when all its seeds are running. Rolling updates still restart one pod at a time.
+  # A new cluster forms only when all its seeds are running. A rolling update then ignores pods that are down, so preStop guards it.
   podManagementPolicy: Parallel
-  # A pod is ready once its replicas are in sync. This is the time for its leaderships to return.
-  minReadySeconds: 30
   selector:
     matchLabels: { app.kubernetes.io/name: logd }
   template:
@@ -60,8 +58,8 @@ spec:
     spec:
       # Variables that Kubernetes sets for the Service logd look like settings.
       enableServiceLinks: false
-      # A graceful shutdown can take 30 seconds.
-      terminationGracePeriodSeconds: 45
+      # One year. Kubernetes kills a pod after this time, even if preStop still waits for another broker.
+      terminationGracePeriodSeconds: 31536000
       affinity:
         podAntiAffinity:
           # With requiredDuringScheduling.. a cluster of fewer than three nodes could not start it.
@@ -97,15 +95,23 @@ spec:
             - { name: kafka, containerPort: 9092 }
             - { name: admin, containerPort: 9644 }
             - { name: rpc, containerPort: 9645 }
+          # A terminating pod keeps serving until every partition has a majority without it.
+          lifecycle:
+            preStop:
+              exec:
+                command: [/usr/local/bin/logctl, helm-hook, pre-stop, --service=logd-brokers]
           # Also succeeds during log recovery and cluster formation, so a slow startup is not killed.
           livenessProbe:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # A graceful shutdown can take 30 seconds.
+            terminationGracePeriodSeconds: 45
           readinessProbe:
             httpGet: { path: "/readyz?in_sync", port: admin }
-            periodSeconds: 5
+            periodSeconds: 2
+            failureThreshold: 8
             timeoutSeconds: 5
           resources:
             requests: { cpu: 250m, memory: 256Mi }

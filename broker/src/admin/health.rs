@@ -1,5 +1,6 @@
 //! The phase of the node, from starting to stopped. Only `node` writes it; probes read it.
 
+use super::stop_intent::StopIntent;
 use crate::cluster::StartStatus;
 use parking_lot::Mutex;
 use std::fmt;
@@ -52,6 +53,7 @@ pub struct Health {
     phase: Arc<Mutex<Phase>>,
     lagging_partitions: Arc<Mutex<Option<usize>>>,
     start_status: StartStatus,
+    stop_intent: StopIntent,
     born: Instant,
 }
 
@@ -61,6 +63,7 @@ impl Default for Health {
             phase: Arc::new(Mutex::new(Phase::Starting)),
             lagging_partitions: Arc::default(),
             start_status: StartStatus::default(),
+            stop_intent: StopIntent::default(),
             born: Instant::now(),
         }
     }
@@ -86,6 +89,10 @@ impl Health {
 
     pub fn start_status(&self) -> &StartStatus {
         &self.start_status
+    }
+
+    pub(super) fn stop_intent(&self) -> &StopIntent {
+        &self.stop_intent
     }
 
     pub fn uptime(&self) -> Duration {

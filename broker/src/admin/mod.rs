@@ -7,6 +7,7 @@
 mod guard;
 mod health;
 mod port;
+mod stop_intent;
 
 pub use guard::{Guard, read_token};
 pub use health::{Health, Phase};
@@ -110,6 +111,7 @@ fn router(health: Health, guard: Guard, mount_point: MountPoint) -> Router {
         .route("/livez", get(|| async { "alive\n" }))
         .route("/startupz", get(started))
         .route("/readyz", get(ready))
+        .route("/stopz", get(stop_intent::read).put(stop_intent::write))
         .merge(guarded)
         .fallback(mounted)
         .with_state(health)

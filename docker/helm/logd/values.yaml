@@ -20,6 +20,9 @@ bindAddress: 0.0.0.0
 # The brokers' certificate then needs the names POD.NAMESPACE.svc too.
 stableAddresses: false
 
+# One year. A terminating pod serves until its partitions have a majority without it, but Kubernetes kills it after this time.
+terminationGracePeriodSeconds: 31536000
+
 storage:
   size: 20Gi
   # Empty: the cluster's default class.
@@ -83,6 +86,8 @@ hooks:
   enabled: true
   # For each hook. Keep it below Helm's --timeout, which is five minutes by default, so that a failure has its reason.
   timeoutSeconds: 270
+  # Upgrades although a broker is down or the hook reaches none. The pods still wait for their partitions' majorities.
+  forceRollout: false
   # A SASL user for applyOnUpgrade and `helm test`, and a Secret with its key password. Empty: the brokers' certificate.
   user: ""
   passwordSecretName: ""

@@ -4,21 +4,18 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use clap::{Args, ValueEnum};
+use clap::ValueEnum;
 use logd_proto::rpc::internal::admin as api;
 
-const RPC_PORT: u16 = 9645;
+pub const RPC_PORT: u16 = 9645;
 
-#[derive(Debug, Args)]
+#[derive(Debug)]
 pub struct Release {
-    /// The name of the StatefulSet
-    #[arg(long)]
-    name: String,
-    /// A broker's host is POD.DOMAIN, with any of these domains; the hook connects to the first
-    #[arg(long, value_delimiter = ',', required = true)]
-    domains: Vec<String>,
-    /// The number of pods in the new release
-    #[arg(long)]
+    /// The name of the StatefulSet.
+    pub name: String,
+    /// A broker's host is POD.DOMAIN, with any of these domains; the hook connects to the first.
+    pub domains: Vec<String>,
+    /// The number of pods in the new release.
     pub replicas: usize,
 }
 
@@ -70,6 +67,8 @@ pub enum RpcTls {
 pub struct RunningConfig {
     pub pods: usize,
     pub rpc_tls: RpcTls,
+    /// The checksum of the pods' template, if the chart has recorded it.
+    pub template: Option<String>,
 }
 
 impl RunningConfig {
@@ -91,7 +90,12 @@ impl RunningConfig {
             Err(error) if error.kind() == io::ErrorKind::NotFound => files,
             Err(error) => return Err(error),
         };
-        Ok(Self { pods, rpc_tls })
+        let template = fs::read_to_string(Path::new(directory).join("template")).ok();
+        Ok(Self {
+            pods,
+            rpc_tls,
+            template,
+        })
     }
 }
 

@@ -2,15 +2,25 @@
 {{ (.Values.hooks).timeoutSeconds | default 270 | int }}
 {{- end -}}
 
-{{/* The arguments of `logctl helm-hook`, up to the hook's name, as JSON. */}}
-{{- define "logd.hookArguments" -}}
+{{/* The brokers' rpc.tls: off, optional or on. */}}
+{{- define "logd.rpcTls" -}}
 {{- $config := .Values.config | default dict -}}
 {{- $mode := dig "rpc" "tls" (ternary "optional" "auto" (.Values.tls.migrating | default false)) $config | toString -}}
 {{- if eq $mode "auto" -}}
   {{- $mode = ternary "off" "on" (empty (or .Values.tls.secretName (dig "tls" "ca_file" "" $config))) -}}
 {{- end -}}
+{{- $mode -}}
+{{- end -}}
+
+{{/* The pods restart if this changes. */}}
+{{- define "logd.templateChecksum" -}}
+{{- (include (print .Template.BasePath "/statefulset.yaml") . | fromYaml).spec.template | toJson | sha256sum -}}
+{{- end -}}
+
+{{/* The arguments of `logctl helm-hook`, up to the hook's name, as JSON. */}}
+{{- define "logd.hookArguments" -}}
 {{- $domains := printf "%s,%s.svc" (include "logd.headlessDomain" .) .Release.Namespace -}}
-{{- list "helm-hook" "--name" (include "logd.name" .) "--domains" $domains "--replicas" (toString (int .Values.replicas)) "--rpc-tls" $mode | toJson -}}
+{{- list "helm-hook" "--name" (include "logd.name" .) "--domains" $domains "--replicas" (toString (int .Values.replicas)) "--rpc-tls" (include "logd.rpcTls" .) | toJson -}}
 {{- end -}}
 
 {{/* Not the brokers' labels, or their Services and disruption budget would count a hook's pod. */}}
@@ -20,7 +30,7 @@
 {{- end -}}
 
 {{/*
-The spec of a pod that runs logctl. Takes a dict with the root context, its args, and optionally one volume, which is mounted below /etc/logd.
+The spec of a pod that runs logctl. Takes a dict with the root context, its args, and optionally a dict env and one volume, which is mounted below /etc/logd.
 With logsIn, it gets the password of hooks.user.
 */}}
 {{- define "logd.hookPod" -}}
@@ -64,6 +74,9 @@ containers:
       {{- if $logsIn }}
       - { name: LOGCTL_USER, value: {{ quote $hooks.user }} }
       - { name: LOGCTL_PASSWORD_FILE, value: /etc/logd/login/password }
+      {{- end }}
+      {{- range $name, $value := .env }}
+      - { name: {{ $name }}, value: {{ quote $value }} }
       {{- end }}
       {{- with $hooks.extraEnv }}
       {{- toYaml . | nindent 6 }}

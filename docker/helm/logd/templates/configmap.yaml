@@ -10,6 +10,7 @@ metadata:
 data:
   # For the hooks.
   replicas: {{ int .Values.replicas | quote }}
+  template: {{ include "logd.templateChecksum" . | quote }}
   {{- range until (int .Values.replicas) }}
   {{ $name }}-{{ . }}.toml: |
     {{- include "logd.config" (list $ . $.Values.replicas) | trim | nindent 4 }}

@@ -1,10 +1,19 @@
 {{- if include "logd.hasHooks" . }}
 {{- $name := include "logd.name" . }}
 {{- $hook := include "logd.hookArguments" . | fromJsonArray }}
-# Refuses a change that would cut brokers off, and decommissions those whose pods will go. It sees the ConfigMap before the upgrade.
+# Refuses a change that would cut brokers off or could not finish, and decommissions the brokers whose pods will go. It sees the ConfigMap before the upgrade.
 {{- $running := dict "name" "running" "configMap" (dict "name" $name "optional" true) }}
-{{ include "logd.hookJob" (dict "root" . "name" "before-upgrade" "events" "pre-upgrade,pre-rollback" "weight" 0 "volume" $running
-  "args" (concat $hook (list "before" "--running" "/etc/logd/running"))) }}
+{{- $before := dict "root" . "weight" 0 "volume" $running "args" (concat $hook (list "before" "--running" "/etc/logd/running")) }}
+{{- $env := dict "POD_TEMPLATE_CHECKSUM" (include "logd.templateChecksum" .) }}
+{{- $statefulSet := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- /* Without a ready pod, there is no majority to take. */}}
+{{- $isForced := or (.Values.hooks).forceRollout (and $statefulSet (not (dig "status" "readyReplicas" 0 $statefulSet))) }}
+{{- $_ := set (set (set $before "name" "before-upgrade") "events" "pre-upgrade") "env" (merge (dict "FORCE_ROLLOUT" (not (not $isForced))) $env) }}
+{{ include "logd.hookJob" $before }}
+---
+# The same, but never forced: Helm stores this job, and runs it in another situation.
+{{- $_ := set (set (set $before "name" "before-rollback") "events" "pre-rollback") "env" $env }}
+{{ include "logd.hookJob" $before }}
 ---
 # Gives the brokers that were added their share.
 {{- $deployed := dict "name" "deployed" "configMap" (dict "name" (printf "%s-deployed" $name) "optional" true) }}
@@ -14,7 +23,7 @@
 # Replaced only after the job above, so that job and the pods can tell who was added.
 {{ include "logd.deployed" (dict "root" . "replicas" .Values.replicas "events" "post-install,post-upgrade,post-rollback") }}
 {{- $replicas := int .Values.replicas }}
-{{- $current := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | int }}
+{{- $current := $statefulSet | dig "spec" "replicas" 0 | int }}
 {{- if and $current (or (lt $replicas $current) (not (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-deployed" $name)))) }}
 ---
 # A shrinking counts even if the rest of the upgrade fails, and the chart of 0.1.4 has left no record. `helm template` cannot see either.

@@ -11,10 +11,11 @@ metadata:
 spec:
   serviceName: {{ $name }}-brokers
   replicas: {{ int .Values.replicas }}
-  # A new cluster forms only when all its seeds are running. Rolling updates still restart one pod at a time.
+  # A new cluster forms only when all its seeds are running. A rolling update then ignores pods that are down, so preStop guards it.
   podManagementPolicy: Parallel
-  # A pod is ready once its replicas are in sync. The next one waits until no cache has its old address.
+  {{- if include "logd.isOldImage" . }}
   minReadySeconds: 30
+  {{- end }}
   selector:
     matchLabels:
       {{- include "logd.selector" . | nindent 6 }}
@@ -40,8 +41,8 @@ spec:
       {{- end }}
       # Variables that Kubernetes sets for the Service logd look like settings.
       enableServiceLinks: false
-      # A graceful shutdown can take 30 seconds.
-      terminationGracePeriodSeconds: 45
+      # Kubernetes kills a pod after this time, even if preStop still waits for another broker.
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds | default 31536000 | int }}
       affinity:
         {{- with .Values.affinity }}
         {{- toYaml . | nindent 8 }}
@@ -113,15 +114,30 @@ spec:
             {{- range .Values.externalListeners }}
             - { name: {{ quote .name }}, containerPort: {{ int .port }} }
             {{- end }}
+          {{- if not (include "logd.isOldImage" .) }}
+          # A terminating pod keeps serving until every partition has a majority without it.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - /usr/local/bin/logctl
+                  - helm-hook
+                  - --rpc-tls={{ include "logd.rpcTls" . }}
+                  - pre-stop
+                  - --service={{ include "logd.headlessDomain" . }}
+          {{- end }}
           # Also succeeds during log recovery and cluster formation, so a slow startup is not killed.
           livenessProbe:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # A graceful shutdown can take 30 seconds.
+            terminationGracePeriodSeconds: 45
           readinessProbe:
             httpGet: { path: "/readyz?in_sync", port: admin }
-            periodSeconds: 5
+            periodSeconds: 2
+            failureThreshold: 8
             timeoutSeconds: 5
           resources:
             {{- toYaml .Values.resources | nindent 12 }}

@@ -1,0 +1,65 @@
+//! The brokers' admin ports, on which the hooks of terminating pods publish their intents.
+
+use std::time::Duration;
+
+use logd_client_tools::properties::http::{self, Request, SendError, StatusCode, probe};
+use logd_proto::rpc::internal::admin as api;
+use url::Url;
+
+use super::turn::{Intent, Peer};
+
+const PORT: u16 = 9644;
+
+/// The pages are lines from memory. The probes of the pod wait as long.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether this pod's broker serves clients; `None` if it does not answer.
+pub async fn is_serving() -> Option<bool> {
+    let address = format!("localhost:{PORT}");
+    let (_, phase) = probe(&address, "/readyz", TIMEOUT).await.ok()?;
+    Some(phase == "ready")
+}
+
+/// Returns the intent that holds now. The broker logs a `reason` that is new.
+pub async fn publish(intent: Intent, reason: &str) -> Result<Intent, String> {
+    let url = Url::parse(&format!("http://localhost:{PORT}/stopz")).expect("the URL is valid");
+    let request = Request {
+        method: "PUT",
+        body: format!("{}\n{reason}", intent.word()).into(),
+        ..http::request(&url, TIMEOUT)
+    };
+    let mut response = http::send(&url, None, request)
+        .await
+        .map_err(|error| match error {
+            SendError::Http(error) => format!("{url}: {error}"),
+            SendError::Tls(error) => format!("{url}: {error}"),
+        })?;
+    let text = response
+        .text()
+        .await
+        .map_err(|error| format!("{url}: {error}"))?;
+    Intent::parse(text.trim()).ok_or_else(|| text.trim().to_owned())
+}
+
+pub async fn ask(broker: &api::Broker) -> Peer {
+    let host = broker
+        .rpc_address
+        .rsplit_once(':')
+        .map_or("", |(host, _)| host);
+    let address = format!("{host}:{PORT}");
+    let (ready, stated) = tokio::join!(
+        probe(&address, "/readyz?in_sync", TIMEOUT),
+        probe(&address, "/stopz", TIMEOUT)
+    );
+    Peer {
+        node_id: broker.node_id,
+        is_alive: broker.alive,
+        intent: match stated {
+            Ok((StatusCode::OK, line)) => Intent::parse(&line),
+            // A broker without the page has no hook, and its readiness shows when it stops.
+            Ok((StatusCode::NOT_FOUND, _)) => Some(Intent::None),
+            _ => None,
+        },
+        is_ready: ready.is_ok_and(|(_, line)| line == "ready"),
+    }
+}

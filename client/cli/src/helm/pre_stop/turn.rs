@@ -1,0 +1,154 @@
+//! Which of the terminating pods stops next. Pure.
+//!
+//! Invariant: a pod publishes `Leaving` before the look on which it stops, and counts on no peer that has published it.
+//! So of two pods that need each other, at least one sees the other, and stays.
+
+use std::collections::BTreeSet;
+
+/// What a pod's hook publishes on its broker's admin port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Intent {
+    /// The pod is not terminating.
+    None,
+    /// It waits, and every broker has been alive since it began to.
+    Asked,
+    /// It waits, and a broker has been away meanwhile.
+    Held,
+    Leaving,
+    /// All pods were deleted at once, which no rollout does.
+    Together,
+    /// An operator has ended the wait.
+    Forced,
+}
+
+const WORDS: [(Intent, &str); 6] = [
+    (Intent::None, "none"),
+    (Intent::Asked, "asked"),
+    (Intent::Held, "held"),
+    (Intent::Leaving, "leaving"),
+    (Intent::Together, "together"),
+    (Intent::Forced, "forced"),
+];
+
+impl Intent {
+    pub fn word(self) -> &'static str {
+        WORDS[self as usize].1
+    }
+
+    pub fn parse(word: &str) -> Option<Self> {
+        let found = WORDS.iter().find(|(_, known)| *known == word);
+        found.map(|(intent, _)| *intent)
+    }
+}
+
+/// Another broker of the cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Peer {
+    pub node_id: i32,
+    /// In the view of this pod's broker.
+    pub is_alive: bool,
+    /// Absent if its admin port does not answer.
+    pub intent: Option<Intent>,
+    /// By its own account, it serves clients and has caught up since its start.
+    pub is_ready: bool,
+}
+
+/// The peers that can be relied on while this broker is away.
+pub fn staying(peers: &[Peer]) -> BTreeSet<i32> {
+    let stays = |peer: &&Peer| {
+        let intends_to = matches!(
+            peer.intent,
+            Some(Intent::None | Intent::Asked | Intent::Held)
+        );
+        peer.is_alive && peer.is_ready && intends_to
+    };
+    peers
+        .iter()
+        .filter(stays)
+        .map(|peer| peer.node_id)
+        .collect()
+}
+
+/// The intent of a pod that goes on waiting.
+pub fn while_waiting(own: Intent, peers: &[Peer]) -> Intent {
+    let says = |intent| move |peer: &Peer| peer.intent == Some(intent);
+    let is_whole = own == Intent::Asked && peers.iter().all(|peer| peer.is_alive);
+    if own == Intent::Together
+        || peers.iter().any(says(Intent::Together))
+        || own == Intent::Asked && peers.iter().all(says(Intent::Asked))
+    {
+        Intent::Together
+    } else if is_whole {
+        Intent::Asked
+    } else {
+        Intent::Held
+    }
+}
+
+/// A pod that left before a peer had seen `Together` would make that peer wait for its return.
+pub fn all_have_seen(peers: &[Peer]) -> bool {
+    let waits = |peer: &Peer| {
+        matches!(
+            peer.intent,
+            Some(Intent::Asked | Intent::Held | Intent::Leaving)
+        )
+    };
+    !peers.iter().any(waits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Intent::{Asked, Forced, Held, Leaving, Together};
+    use super::*;
+
+    fn peers(intents: [Option<Intent>; 2]) -> Vec<Peer> {
+        let peer = |(node_id, intent): (i32, Option<Intent>)| Peer {
+            node_id,
+            is_alive: intent.is_some(),
+            intent,
+            is_ready: true,
+        };
+        (1..).zip(intents).map(peer).collect()
+    }
+
+    #[test]
+    fn every_intent_has_its_word() {
+        for (intent, _) in WORDS {
+            assert_eq!(Intent::parse(intent.word()), Some(intent));
+        }
+    }
+
+    #[test]
+    fn nobody_relies_on_a_peer_that_is_leaving_or_catching_up() {
+        for gone in [Some(Leaving), Some(Together), Some(Forced), None] {
+            assert_eq!(staying(&peers([Some(Held), gone])), [1].into());
+        }
+        let mut both = peers([Some(Intent::None); 2]);
+        (both[0].is_ready, both[1].is_alive) = (false, false);
+        assert!(staying(&both).is_empty());
+    }
+
+    #[test]
+    fn pods_stop_together_only_if_all_were_deleted_while_all_ran() {
+        for (own, others, expected) in [
+            (Asked, [Some(Asked), Some(Asked)], Together),
+            (Held, [Some(Together), None], Together),
+            (Together, [None, None], Together),
+            (Asked, [Some(Asked), Some(Intent::None)], Asked),
+            // A rollout, a lost broker, and a rollback.
+            (Asked, [Some(Held), None], Held),
+            (Asked, [Some(Asked), None], Held),
+            // The pod that waited through a peer's restart was deleted by an earlier change.
+            (Asked, [Some(Held), Some(Asked)], Asked),
+            (Held, [Some(Asked), Some(Asked)], Held),
+        ] {
+            assert_eq!(
+                while_waiting(own, &peers(others)),
+                expected,
+                "{own:?} {others:?}"
+            );
+        }
+        assert!(!all_have_seen(&peers([Some(Together), Some(Asked)])));
+        assert!(all_have_seen(&peers([Some(Together), None])));
+    }
+}
