@@ -91,7 +91,7 @@ def check_services(manifests: list[Manifest], pods: list[Pod]) -> None:
 
 def check_earlier_values() -> None:
     """`--reuse-values` brings none of the newer keys, and an older image gets no newer setting."""
-    newer = ("hooks", "remote", "s3", "stableAddresses")
+    newer = ("hooks", "remote", "s3", "stableAddresses", "terminationGracePeriodSeconds")
     assert of_kind(render(json.dumps(dict.fromkeys(newer))), "Job"), "values without the key `hooks` have no hooks"
     for image in ({"tag": "0.1.4"}, {"tag": "mine", "version": "0.1.4"}):
         manifests = render(json.dumps({"image": image}))
@@ -101,6 +101,21 @@ def check_earlier_values() -> None:
 def check_growth() -> None:
     templates = [of_kind(render(f"replicas: {count}"), "StatefulSet")[0]["spec"]["template"] for count in (1, 3, 5)]
     assert templates[0] == templates[1] == templates[2], "a change of replicas would restart the brokers"
+
+
+def check_rollout_guard() -> None:
+    """The hook is told of every change that restarts the pods, and no rollback is forced by a stored value."""
+    def told(values: str) -> tuple[bool, list[str]]:
+        jobs = [job for job in of_kind(render(values), "Job") if "before" in job["metadata"]["name"]]
+        variables = {job["metadata"]["annotations"]["helm.sh/hook"]: {variable["name"]: variable["value"] for variable in
+                     job["spec"]["template"]["spec"]["containers"][0]["env"]} for job in jobs}
+        (checksum,) = {given["POD_TEMPLATE_CHECKSUM"] for given in variables.values()}
+        return checksum != running, [event for event, given in variables.items() if given.get("FORCE_ROLLOUT") == "true"]
+
+    running = of_kind(render("{}"), "ConfigMap")[0]["data"]["template"]
+    assert told("replicas: 5") == (False, [])
+    assert told("image: {tag: next}") == told("config: {topics: {auto_create: false}}") == (True, [])
+    assert told("hooks: {forceRollout: true}") == (False, ["pre-upgrade"])
 
 
 def create_secrets(scratch: pathlib.Path) -> Secrets:
@@ -179,7 +194,7 @@ def check_all(logd: pathlib.Path, scratch: pathlib.Path) -> None:
         for expected, values in REJECTED.items():
             rendered = helm_template(json.dumps(values))
             assert rendered.returncode != 0 and expected in rendered.stderr, f"{values}: {rendered.stderr}"
-    for check in (check_earlier_values, check_growth):
+    for check in (check_earlier_values, check_growth, check_rollout_guard):
         with report.test(f"helm/{check.__name__.removeprefix('check_').replace('_', ' ')}"):
             check()
     live = {"default": check_default, "secured": check_secured, "racks": check_racks}

@@ -23,7 +23,7 @@ def reused_address_and_memory(_: Path) -> None:
         return str(release.pods()[pod]["status"].get("podIP", ""))
 
     def replace(pod: str) -> None:
-        release.kubectl("delete", "pod", pod)
+        release.kubectl("delete", "pod", pod, "--now")  # preStop would wait for the other pod
         until(2 * DEADLINE, f"{pod} has an address", lambda: pod in release.pods() and address(pod), 0.5)
 
     with application("orders", release.bootstrap, may_go_offline=True):

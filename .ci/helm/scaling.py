@@ -116,7 +116,7 @@ def evict(release: Release, pod: str) -> None:
 
 
 def interrupted_shrinking(_: Path) -> None:
-    """A shrinking that takes too long resumes, its idle pod blocks no eviction, and an unreachable cluster stops only a shrinking."""
+    """A shrinking that takes too long resumes, its idle pod blocks no eviction, and a release without a ready pod refuses only a shrinking."""
     release = Release("shop")
     release.upgrade({"replicas": 4})
     release.logctl("topic", "create", "orders", "-p", 12)
@@ -139,8 +139,12 @@ def interrupted_shrinking(_: Path) -> None:
         release.refused({"replicas": 3, "storage": {"size": "1Gi"}})
         assert "logd-3" not in release.get("configmap/logd-deployed")["data"]["hosts"]
         scale(release, 3)
-    release.kubectl("patch", "statefulset/logd", "--field-manager=test", "-p", '{"spec": {"template": {"spec": {"nodeSelector": {"is": "nowhere"}}}}}')
+    release.kubectl("cordon", "node")
     release.kubectl("delete", "pods", "-l", "app.kubernetes.io/name=logd")
+    release.kubectl("patch", "statefulset/logd", "--field-manager=test", "-p", '{"spec": {"template": {"spec": {"nodeSelector": {"is": "nowhere"}}}}}')
+    until(DEADLINE, "the pods have the patch", lambda: "nodeSelector" in release.pods().get("logd-2", {}).get("spec", {}), 1)
+    release.kubectl("delete", "pods", "-l", "app.kubernetes.io/name=logd")
+    release.kubectl("uncordon", "node")
     until(DEADLINE, "the pods wait for a node", lambda: len(release.pods()) == 3, 1)
     assert "no pod was removed" in release.refused({"replicas": 2, "hooks": {"timeoutSeconds": 10}})
     release.helm("upgrade", CHART, "-f", release.write_values({"config": {"topics": {"auto_create": False}}}))

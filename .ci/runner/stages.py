@@ -106,7 +106,7 @@ ONLY_IN_ALL = (
     Stage("zookeeper", 4),
     Stage("dashboards", 2),
     Stage("helm", 2),
-    *Stage("kubernetes/scenarios", 20).shards(2),
+    *Stage("kubernetes/scenarios", 21).shards(2),
     Stage("containers", 1.5),
     Stage("dump-tool", 0.5),
     Stage("certificates", 3),
