@@ -5,7 +5,6 @@ use http::StatusCode;
 use logd_client_core::ErrorCode;
 use logd_client_core::error::AdminError;
 
-use super::topics::is_unknown_topic;
 use crate::Viewer;
 use crate::render::{self, SourceError};
 
@@ -51,6 +50,14 @@ impl FormError {
         let message = format!("{why} Ask another administrator, so that the cluster keeps one.");
         FormError::new(StatusCode::CONFLICT, message)
     }
+}
+
+pub(super) fn is_unknown_topic(error: &AdminError) -> bool {
+    use ErrorCode::{InvalidTopic, UnknownTopicOrPartition};
+    matches!(
+        error.kafka_code(),
+        Some(UnknownTopicOrPartition | InvalidTopic)
+    )
 }
 
 impl From<AdminError> for FormError {

@@ -17,14 +17,14 @@ use axum::routing::get;
 use http::StatusCode;
 use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_client_core::error::AdminError;
-use logd_client_core::{ErrorCode, Operation, PartitionInfo, ResourceKind, TopicInfo};
+use logd_client_core::{Operation, PartitionInfo, ResourceKind, TopicInfo};
 use logd_client_tools::display::config_value;
 use logd_client_tools::inspect::partitioners;
 use logd_proto::rpc::internal::admin::PartitionName;
 use logd_proto::topic_names::is_internal_topic;
 use serde::Serialize;
 
-use super::forms::FormError;
+use super::forms::{FormError, is_unknown_topic};
 use super::{health_without_controller, may_describe_cluster, mirrors};
 use crate::Viewer;
 use crate::format::Command;
@@ -66,14 +66,6 @@ pub(super) fn routes(rates: Arc<TopicRates>) -> Router {
 fn path(topic: &str) -> String {
     let name: String = form_urlencoded::byte_serialize(topic.as_bytes()).collect();
     format!("/topics/{name}")
-}
-
-pub(super) fn is_unknown_topic(error: &AdminError) -> bool {
-    use ErrorCode::{InvalidTopic, UnknownTopicOrPartition};
-    matches!(
-        error.kafka_code(),
-        Some(UnknownTopicOrPartition | InvalidTopic)
-    )
 }
 
 /// Refuses a topic in which the brokers keep their own state, whether it exists yet or not.
