@@ -193,7 +193,7 @@ fn broker_and_client_report_pem_sections_that_they_cannot_use() {
     )
     .expect("written");
     let (passed, output) = config_check(&settings, &[]);
-    assert!(passed && output.contains("revocation list"), "{output}");
+    assert!(!passed && output.contains("revocation list"), "{output}");
 }
 
 #[test]

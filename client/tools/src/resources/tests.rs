@@ -118,15 +118,22 @@ fn each_invalid_entry_is_reported_with_its_line() {
 #[test]
 fn syntax_errors_have_a_line_and_do_not_quote_it() {
     for text in [
-        &b"[[users]]\nname = 'a'\npassword = hunter2\n"[..],
-        b"[[users]]\nname = 'a'\npasword = 'hunter2'\n",
-        b"\n\nusers = ['a:hunter2']\n",
-        b"[[users]]\nname = 'a'\n# hunter2 \xff\n",
+        "[[users]]\nname = 'a'\npassword = hunter2\n",
+        "[[users]]\nname = 'a'\npasword = 'hunter2'\n",
+        "\n\nusers = ['a:hunter2']\n",
     ] {
         let problems = parsed(text).unwrap_err();
         assert_eq!(problems[0].line, 3, "{problems:?}");
         assert!(!problems[0].message.contains("hunter2"), "{problems:?}");
     }
+}
+
+#[test]
+fn another_encoding_is_named_with_its_line() {
+    let file = b"[[users]]\nname = 'a'\n# hunter2 \xff\n";
+    let error = Resources::read(&file[..], std::path::Path::new("")).unwrap_err();
+    let expected = "line 3 is not UTF-8 text: save the file as UTF-8";
+    assert_eq!(error.to_string(), expected);
 }
 
 #[test]
