@@ -10,8 +10,8 @@ use logd_proto::api::{decode_response, encode_request};
 
 use logd_proto::messages::{
     ApiVersionsResponse, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    DescribeGroupsResponse, FindCoordinatorResponse, consumer_group_describe_response,
-    describe_groups_response,
+    DescribeGroupsResponse, FindCoordinatorResponse, MetadataResponse,
+    consumer_group_describe_response, describe_groups_response,
 };
 use logd_proto::{ErrorCode, message};
 use serde_json::{Value, json};
@@ -150,6 +150,7 @@ fn serve_classic_groups(mut socket: TcpStream, advertises_api: bool) -> Option<(
                 api_keys.retain(|api| advertises_api || api.api_key != CONSUMER_GROUP_DESCRIBE);
                 message!(ApiVersionsResponse { api_keys }).into()
             }
+            Request::Metadata(_) => MetadataResponse::default().into(),
             Request::FindCoordinator(_) => message!(FindCoordinatorResponse {
                 host: "127.0.0.1".into(),
                 port,
