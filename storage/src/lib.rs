@@ -11,6 +11,7 @@
 //!   format                   "logd data directory, format 1"
 //!   disk                     who the disk is: id, starts, whether it was closed cleanly   (see `identity`)
 //!   checkpoint               all logs, and where in the write-ahead log to go on from     (see `checkpoint`)
+//!   wal-active               which write-ahead file is being written                      (see `wal::active`)
 //!   wal/NUMBER.wal           groups of operations, 64 MiB each or one larger group        (see `wal`, `wal::group`)
 //!   wal/NUMBER.spare         files to be used again
 //!   logs/TOPIC-PARTITION/    one log

@@ -19,6 +19,7 @@ use crate::log::state::State;
 use crate::recovery::replay::Replay;
 use crate::types::BLOCK_BYTES;
 use crate::vfs::Vfs;
+use crate::wal::active::{self, ActiveWalRecorder};
 use crate::wal::pool::{UsedWalFile, WalFilePool};
 use crate::wal::reader::{Chain, Found, WalFiles, io_error};
 use crate::wal::{Position, WalFolder};
@@ -131,7 +132,9 @@ pub(crate) fn recover(
     });
     let resume = scan.resume(folder)?;
     let engine = Engine::new(fs.clone(), root, options, tuning, identity, resume);
-    let workers = Workers::new(engine.clone(), chain.end.sequence);
+    let recorder = ActiveWalRecorder::open(&fs, root, identity.id)
+        .map_err(io_error("open", &root.join(active::FILE)))?;
+    let workers = Workers::new(engine.clone(), recorder, chain.end.sequence);
     if is_new {
         checkpoint::write_first(&engine).map_err(io_error("write", &path))?;
     }

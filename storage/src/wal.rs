@@ -8,6 +8,7 @@
 //! one file.
 //! Not here: what groups say (see `wal::group`), who waits for them (see `commit`).
 
+pub(crate) mod active;
 pub(crate) mod group;
 pub(crate) mod pool;
 pub(crate) mod progress;

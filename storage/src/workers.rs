@@ -5,6 +5,7 @@ use crate::commit::Committer;
 use crate::copier::Copier;
 use crate::engine::{Engine, Gone};
 use crate::health::DiskWorker;
+use crate::wal::active::ActiveWalRecorder;
 use crate::wal::writer::Wal;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -18,8 +19,8 @@ pub(crate) struct Workers {
 
 impl Workers {
     /// `sequence` is the number of the next WAL group.
-    pub fn new(engine: Arc<Engine>, sequence: u64) -> Self {
-        let wal = Wal::new(engine.wal_files.folder.clone(), sequence);
+    pub fn new(engine: Arc<Engine>, recorder: ActiveWalRecorder, sequence: u64) -> Self {
+        let wal = Wal::new(engine.wal_files.folder.clone(), recorder, sequence);
         Self {
             committer: Mutex::new(Committer::new(wal, &engine.options)),
             copier: Mutex::default(),

@@ -321,6 +321,7 @@ mod tests {
     use super::*;
     use crate::scheduler::window::WalWrite;
     use crate::vfs::{Fault, SimFs, Vfs, is_shortage};
+    use crate::wal::active::ActiveWalRecorder;
     use crate::wal::writer::Wal;
     use std::time::Duration;
 
@@ -341,9 +342,17 @@ mod tests {
         }
     }
 
+    /// The record of the active file is on a file system of its own, so that the tests count only WAL files.
+    fn writer(folder: &Arc<WalFolder>) -> Wal {
+        let (fs, root): (Arc<dyn Vfs>, _) = (Arc::new(SimFs::new(1)), Path::new("/data"));
+        fs.create_dir_all(root).unwrap();
+        let recorder = ActiveWalRecorder::open(&fs, root, folder.disk).unwrap();
+        Wal::new(folder.clone(), recorder, 1)
+    }
+
     /// The maintenance thread and the committer each try to get the next file.
     fn both_try(folder: &Arc<WalFolder>, pool: &WalFilePool) -> [io::Error; 2] {
-        let mut wal = Wal::new(folder.clone(), 1);
+        let mut wal = writer(folder);
         let ahead = pool.prepare_ahead(&idle()).unwrap_err();
         [ahead, wal.make_room(100, pool).unwrap_err()]
     }
@@ -390,7 +399,7 @@ mod tests {
         let folder = Arc::new(folder(Arc::new(SimFs::new(1))));
         let pool = WalFilePool::new(folder.clone(), 1, Vec::new(), Vec::new());
         let next_is_unwritten = || {
-            let mut wal = Wal::new(folder.clone(), 1);
+            let mut wal = writer(&folder);
             wal.make_room(4_096, &pool).unwrap();
             wal.reaches_unwritten_blocks(4_096)
         };
@@ -473,7 +482,7 @@ mod tests {
         let folder = Arc::new(folder(Arc::new(fs.clone())));
         let pool = WalFilePool::new(folder.clone(), 1, Vec::new(), Vec::new());
         for _ in 0..3 {
-            let mut wal = Wal::new(folder.clone(), 1);
+            let mut wal = writer(&folder);
             wal.make_room(100, &pool).unwrap();
         }
         let next_spare = || {

@@ -9,6 +9,7 @@ use crate::LogKey;
 use crate::error::OpenError;
 use crate::types::BLOCK_BYTES;
 use crate::vfs::{Open, Vfs, VfsFile};
+use crate::wal::active::ActiveWal;
 use crate::wal::group::{GroupHeader, HEADER_BYTES, Operation};
 use crate::wal::{Position, WalHead, decode_header, file_name, file_number, file_seed};
 use bytes::Bytes;
@@ -41,6 +42,7 @@ pub(crate) struct WalFiles {
     fs: Arc<dyn Vfs>,
     dir: PathBuf,
     disk: u128,
+    active: ActiveWal,
     /// Numbered files with a valid head, in order.
     pub numbers: Vec<u64>,
     /// Numbered files without one: they were being made ready when the power went, see [`Self::check`].
@@ -61,6 +63,7 @@ impl WalFiles {
             fs: fs.clone(),
             dir: dir.clone(),
             disk,
+            active: ActiveWal::read(fs, root, disk)?,
             numbers: Vec::new(),
             headless: Vec::new(),
             spares: Vec::new(),
@@ -275,6 +278,14 @@ impl WalFiles {
             None => from,
         };
         match self.beyond(end)? {
+            None if end.sequence < self.active.first_sequence => {
+                let what = format!(
+                    "the groups from {} to {}, which were written before this file was begun, are missing or torn",
+                    end.sequence,
+                    self.active.first_sequence - 1
+                );
+                Err(self.corrupt(self.active.file, 0, what))
+            }
             None => Ok(Chain { groups, end, torn }),
             Some(later) => {
                 let (file, at) = self.place_of_missing(end, &later);
@@ -308,6 +319,19 @@ impl WalFiles {
         }
         for number in self.headless.iter().copied() {
             self.check_headless(number, from)?;
+        }
+        let active = self.active.file;
+        if active >= from.file.max(1) && !self.numbers.contains(&active) {
+            let what = "the file is missing or its head damaged, and it was being written";
+            // Only a checkpoint names a file. Without one, it may have been recycled.
+            return Err(match from.file {
+                0 => OpenError::Corrupt {
+                    path: self.dir.with_file_name("checkpoint"),
+                    position: 0,
+                    what: format!("the checkpoint is missing, and so is {}", file_name(active)),
+                },
+                _ => self.corrupt(active, 0, what.into()),
+            });
         }
         for number in self.numbers.iter().copied().filter(|n| *n >= from.file) {
             self.check_length(number, from)?;
@@ -343,7 +367,9 @@ impl WalFiles {
         let file = self.open(number)?;
         let seed = file_seed(self.disk, number);
         let first = self.header_at(&*file, number, FIRST_GROUP_AT, seed)?;
-        let written = first.is_some() || (number == from.file && from.at > FIRST_GROUP_AT);
+        let written = first.is_some()
+            || number == self.active.file
+            || (number == from.file && from.at > FIRST_GROUP_AT);
         if written {
             let what = format!("the file ends here, it was {} bytes long", head.file_bytes);
             return Err(self.corrupt(number, len, what));

@@ -1,5 +1,6 @@
 //! Appends groups to the active WAL file.
 
+use super::active::{ActiveWal, ActiveWalRecorder};
 use super::pool::WalFilePool;
 use super::{Position, WalFile, WalFolder, file_seed};
 use crate::types::BLOCK_BYTES;
@@ -11,6 +12,7 @@ use tracing::warn;
 #[derive(Debug)]
 pub(crate) struct Wal {
     folder: Arc<WalFolder>,
+    recorder: ActiveWalRecorder,
     current: Option<WalFile>,
     /// No group goes to a file before this one.
     next_file: u64,
@@ -20,9 +22,10 @@ pub(crate) struct Wal {
 }
 
 impl Wal {
-    pub fn new(folder: Arc<WalFolder>, sequence: u64) -> Self {
+    pub fn new(folder: Arc<WalFolder>, recorder: ActiveWalRecorder, sequence: u64) -> Self {
         Self {
             folder,
+            recorder,
             current: None,
             next_file: 0,
             at: 0,
@@ -81,6 +84,12 @@ impl Wal {
         let Some(file) = self.current.as_ref() else {
             return Err(io::Error::other("no write-ahead log file is open"));
         };
+        if self.at == BLOCK_BYTES as u64 {
+            self.recorder.record(ActiveWal {
+                file: file.number,
+                first_sequence: self.sequence,
+            })?;
+        }
         file.write(piece, self.at)?;
         self.at += piece.len() as u64;
         Ok(())

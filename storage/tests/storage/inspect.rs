@@ -204,6 +204,43 @@ fn reads_whole(files: &Files) -> bool {
     })
 }
 
+/// Each run begins a WAL file, and the last file has no later group that would reveal its absence.
+#[test]
+fn every_missing_wal_file_with_acknowledged_groups_is_damage() {
+    for is_first_run_closed in [false, true] {
+        let fs = SimFs::new(1);
+        let (mut written, mut seen) = (Vec::new(), Vec::new());
+        for run in 0..3 {
+            let disk = open(&fs).unwrap();
+            append_one(&disk.open_log(key(0), log_options()).unwrap(), 1, 100);
+            while disk.pump() {}
+            let mut new = fs.files();
+            new.retain(|file| file.extension().is_some_and(|e| e == "wal") && !seen.contains(file));
+            seen.extend(new.clone());
+            match run == 0 && is_first_run_closed {
+                true => disk.close().unwrap(),
+                false => written.push(new[0].clone()),
+            }
+        }
+        let files = files_of(&fs);
+        assert_eq!(damages(&verify(&disk_of(&files)).1).len(), 0);
+        for path in written {
+            let (mut missing, mut cut) = (files.clone(), files.clone());
+            missing.remove(&path);
+            cut.get_mut(&path).unwrap().truncate(4_096);
+            for fs in [disk_of(&missing), disk_of(&cut)] {
+                assert_eq!(damages(&verify(&fs).1).len(), 1, "{path:?}");
+                for _ in 0..2 {
+                    assert!(
+                        matches!(open(&fs), Err(OpenError::Corrupt { .. })),
+                        "{path:?}"
+                    );
+                }
+            }
+        }
+    }
+}
+
 #[test]
 fn a_missing_log_file_of_a_segment_without_records_is_found() {
     let fs = SimFs::new(1);
