@@ -62,6 +62,16 @@ pub enum Command {
         #[arg(long)]
         accept_data_loss: bool,
     },
+    /// Let a data directory that was refused as an older copy join its cluster.
+    ///
+    /// Run it on the stopped broker, with that broker's configuration, and only if this copy is all that
+    /// is left of some partitions. Otherwise start the broker with an empty data directory. It changes
+    /// nothing without --accept-data-loss.
+    AcceptStaleDisk {
+        /// Accept the loss of records that the broker acknowledged after the copy was taken
+        #[arg(long)]
+        accept_data_loss: bool,
+    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -10,7 +10,7 @@ use logd::node::decommissioned;
 use logd::node::logging;
 use logd::node::open_files;
 use logd::node::systemd;
-use logd::node::{Node, StartError, recover_metadata};
+use logd::node::{Node, StartError, accept_stale_disk, recover_metadata};
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::LazyLock;
@@ -118,6 +118,9 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             let config = cli.settings.resolve()?;
             runtime()?.block_on(recover(&config, *accept_data_loss))
         }
+        Some(Command::AcceptStaleDisk { accept_data_loss }) => {
+            accept_stale(&cli.settings.resolve()?, *accept_data_loss)
+        }
         None => {
             let mut config = cli.settings.resolve()?;
             logging::start(&config)?;
@@ -168,6 +171,18 @@ async fn recover(config: &Config, accepted: bool) -> anyhow::Result<ExitCode> {
          broker, then all other survivors: any of them may have a partition's newest records. Only then recover \
          partitions that have lost their majority with `logctl partition recover`\n"
     ))
+}
+
+fn accept_stale(config: &Config, is_accepted: bool) -> anyhow::Result<ExitCode> {
+    let reason = accept_stale_disk(config, is_accepted)?;
+    if is_accepted {
+        return say("done: the cluster accepts this data directory at the broker's next start\n");
+    }
+    eprintln!(
+        "nothing was changed: {reason}. If it joins, records that the broker acknowledged after the copy was taken can \
+         be lost on all replicas. Start all other brokers first, and then repeat this command with --accept-data-loss"
+    );
+    Ok(ExitCode::from(NOT_ACCEPTED))
 }
 
 /// Serves until a signal, or until the broker fails.

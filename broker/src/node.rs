@@ -37,6 +37,7 @@ mod security_report;
 mod seeds;
 mod services;
 mod shared_addresses;
+mod stale_disk;
 mod start;
 mod start_reserve;
 mod startup_topics;
@@ -58,6 +59,7 @@ pub use logd_service::{Bound, BoundListener};
 pub use member::Member;
 pub use rescue::{RecoverError, recover_metadata};
 pub use resources::{ResourcesError, load_resources};
+pub use stale_disk::accept_stale_disk;
 pub use storage_tasks::spawn_storage_tasks;
 pub use stored_config::with_stored_settings;
 
@@ -192,6 +194,9 @@ impl Node {
             },
             task = self.tasks.failed() => format!("the background task {task} panicked"),
             outgrown = self.cluster.metadata.outgrown() => outgrown.to_string(),
+            () = self.cluster.lifecycle.replaced_by_copy() => {
+                "another process has registered as this broker, with a copy of its data directory".to_owned()
+            }
             surpassed = self.cluster.metadata.superseded() => restart::exec(surpassed).await,
         }
     }

@@ -15,7 +15,7 @@ use crate::engine::{Engine, Gone};
 use crate::error::{CheckpointError, OpenError, OpenLogError, WriteError};
 use crate::free_space::FreeSpaceCache;
 use crate::health::{DiskHealth, DiskWorker};
-use crate::identity::{self, DiskIdentity};
+use crate::identity::{self, DiskIdentity, StoredIdentity};
 use crate::log::Log;
 use crate::log::inner::{LogInner, Logs};
 use crate::log::state::{LogOptions, State};
@@ -53,6 +53,8 @@ pub(crate) struct DiskInner {
     pub workers: Arc<Workers>,
     /// What the file `format` says.
     format: Mutex<u32>,
+    /// The counters of the identity file.
+    stored_identity: Mutex<StoredIdentity>,
     logs: Mutex<Logs>,
     /// Logs that are deleted, and with which operation. Locked after `logs`.
     leaving: Mutex<BTreeMap<LogKey, u64>>,
@@ -132,26 +134,26 @@ impl Disk {
                 },
                 _ => failed("lock")(source),
             })?;
-        let (identity, format) =
-            identity::start(&fs, root, fresh_id(root)).inspect_err(|error| {
-                // Somebody else's directory is left as it was.
-                if matches!(error, OpenError::Foreign { .. }) && !is_ours {
-                    drop(fs.remove_file(&lock_file));
-                }
-            })?;
+        let (stored, format) = identity::start(&fs, root, fresh_id(root)).inspect_err(|error| {
+            // Somebody else's directory is left as it was.
+            if matches!(error, OpenError::Foreign { .. }) && !is_ours {
+                drop(fs.remove_file(&lock_file));
+            }
+        })?;
         for folder in ["wal", "logs", "trash"] {
             fs.create_dir_all(&root.join(folder))
                 .map_err(failed("create folders in"))?;
         }
         fs.sync_dir(root).map_err(failed("sync"))?;
         let (workers, logs) =
-            recovery::recover(fs, root, options, tuning, identity, format, progress)?;
+            recovery::recover(fs, root, options, tuning, stored.identity, format, progress)?;
         workers.copier.lock().finish_recovery(&workers.engine);
         let inner = DiskInner {
             engine: workers.engine.clone(),
             space: FreeSpaceCache::new(sample_space(&workers.engine)),
             workers: Arc::new(workers),
             format: Mutex::new(format),
+            stored_identity: Mutex::new(stored),
             logs: Mutex::new(logs),
             leaving: Mutex::default(),
             checkpointing: Mutex::default(),
@@ -195,6 +197,24 @@ impl Disk {
 
     pub fn identity(&self) -> DiskIdentity {
         self.0.engine.identity
+    }
+
+    /// The last start that was passed to [`Disk::publish_start`], in any run. Whoever knows a later one has it from
+    /// another copy of this directory.
+    pub fn published_start(&self) -> u64 {
+        self.0.stored_identity.lock().published_start
+    }
+
+    /// Durably records that others may know of this start. The next start gets a higher number. Blocks.
+    ///
+    /// # Errors
+    /// If the identity cannot be written.
+    pub fn publish_start(&self, start: u64) -> io::Result<()> {
+        self.0.update_identity(|stored| {
+            stored.published_start = stored.published_start.max(start);
+            stored.identity.start = stored.identity.start.max(start);
+            stored.identity.clean_shutdown = false;
+        })
     }
 
     pub fn logs(&self) -> Vec<LogKey> {
@@ -428,13 +448,13 @@ impl Disk {
         self.0.checkpoint()?;
         engine.shut();
         self.0.join_threads();
-        identity::mark_clean(&engine.fs, &engine.root, &engine.identity).map_err(|source| {
-            CheckpointError::Io {
+        self.0
+            .update_identity(|stored| stored.identity.clean_shutdown = true)
+            .map_err(|source| CheckpointError::Io {
                 what: "mark the clean end in",
                 path: engine.root.clone(),
                 source,
-            }
-        })?;
+            })?;
         match engine.wal.needs_format_2() {
             true => Ok(()),
             false => self.0.change_format(identity::FORMAT_OLDEST),
@@ -443,6 +463,15 @@ impl Disk {
 }
 
 impl DiskInner {
+    fn update_identity(&self, change: impl FnOnce(&mut StoredIdentity)) -> io::Result<()> {
+        let mut stored = self.stored_identity.lock();
+        let mut changed = *stored;
+        change(&mut changed);
+        changed.write(&self.engine.fs, &self.engine.root)?;
+        *stored = changed;
+        Ok(())
+    }
+
     fn leaving(&self) -> MutexGuard<'_, BTreeMap<LogKey, u64>> {
         let mut leaving = self.leaving.lock();
         let durable = self.engine.wal.durable_op();

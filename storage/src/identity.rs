@@ -2,7 +2,8 @@
 //! whether it was closed cleanly.
 //!
 //! Promise: the number of starts rises by one per start and never falls, so whoever remembers it
-//! notices if an older copy of the files was restored.
+//! notices if an older copy of the files was restored. Starts that nobody has heard of count too, so the file also has
+//! the last start that was *published*. A build that does not know that field drops it, and publishes every start.
 
 use crate::codec::{Put, Take, crc};
 use crate::error::OpenError;
@@ -34,6 +35,20 @@ pub struct DiskIdentity {
     pub start: u64,
     /// The run before this one was closed cleanly.
     pub clean_shutdown: bool,
+}
+
+/// The contents of the identity file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct StoredIdentity {
+    pub identity: DiskIdentity,
+    pub published_start: u64,
+}
+
+impl StoredIdentity {
+    /// Durable on return.
+    pub fn write(&self, fs: &Arc<dyn Vfs>, root: &Path) -> io::Result<()> {
+        replace(fs, root, FILE, &encode(self))
+    }
 }
 
 /// Replaces a small file as a whole.
@@ -82,18 +97,20 @@ pub(crate) fn read_file(
     Ok(Some(Bytes::from(bytes)))
 }
 
-fn encode(identity: &DiskIdentity) -> Vec<u8> {
+fn encode(stored: &StoredIdentity) -> Vec<u8> {
+    let identity = &stored.identity;
     let mut put = Put::default();
     put.0.extend_from_slice(&MAGIC);
     put.u128(identity.id);
     put.u64(identity.start);
     put.u8(u8::from(identity.clean_shutdown));
+    put.u64(stored.published_start);
     let sum = crc(0, &put.0);
     put.u32(sum);
     put.0
 }
 
-pub(crate) fn decode(bytes: &Bytes) -> Option<DiskIdentity> {
+pub(crate) fn decode(bytes: &Bytes) -> Option<StoredIdentity> {
     let body = bytes.len().checked_sub(4)?;
     let mut take = Take(bytes.slice(body..));
     if take.u32()? != crc(0, &bytes[..body]) {
@@ -101,10 +118,14 @@ pub(crate) fn decode(bytes: &Bytes) -> Option<DiskIdentity> {
     }
     let mut take = Take(bytes.slice(..body));
     (take.array::<8>()? == MAGIC).then_some(())?;
-    Some(DiskIdentity {
+    let identity = DiskIdentity {
         id: take.u128()?,
         start: take.u64()?,
         clean_shutdown: take.u8()? != 0,
+    };
+    Some(StoredIdentity {
+        identity,
+        published_start: take.u64().unwrap_or(identity.start),
     })
 }
 
@@ -114,7 +135,7 @@ pub(crate) fn start(
     fs: &Arc<dyn Vfs>,
     root: &Path,
     fresh_id: u128,
-) -> Result<(DiskIdentity, u32), OpenError> {
+) -> Result<(StoredIdentity, u32), OpenError> {
     let io = |what: &'static str| {
         move |source| OpenError::Io {
             what,
@@ -138,10 +159,13 @@ pub(crate) fn start(
                 what: "the identity is missing, and there is data that belongs to one".into(),
             });
         }
-        None => DiskIdentity {
-            id: fresh_id,
-            start: 0,
-            clean_shutdown: true,
+        None => StoredIdentity {
+            identity: DiskIdentity {
+                id: fresh_id,
+                start: 0,
+                clean_shutdown: true,
+            },
+            published_start: 0,
         },
         Some(bytes) => decode(&bytes).ok_or(OpenError::Corrupt {
             path,
@@ -149,34 +173,12 @@ pub(crate) fn start(
             what: "the identity does not match its checksum".into(),
         })?,
     };
-    let now = DiskIdentity {
-        start: before.start + 1,
-        clean_shutdown: false,
-        ..before
-    };
-    replace(fs, root, FILE, &encode(&now)).map_err(io("write the identity in"))?;
-    let identity = DiskIdentity {
-        clean_shutdown: before.clean_shutdown,
-        ..now
-    };
-    Ok((identity, format))
-}
-
-/// Durably records that everything was synced before the shutdown.
-pub(crate) fn mark_clean(
-    fs: &Arc<dyn Vfs>,
-    root: &Path,
-    identity: &DiskIdentity,
-) -> io::Result<()> {
-    replace(
-        fs,
-        root,
-        FILE,
-        &encode(&DiskIdentity {
-            clean_shutdown: true,
-            ..*identity
-        }),
-    )
+    let mut now = before;
+    now.identity.start += 1;
+    now.identity.clean_shutdown = false;
+    now.write(fs, root).map_err(io("write the identity in"))?;
+    now.identity.clean_shutdown = before.identity.clean_shutdown;
+    Ok((now, format))
 }
 
 /// The format of a directory, which becomes one of ours if it is empty.
@@ -230,4 +232,27 @@ pub(crate) fn write_format(fs: &Arc<dyn Vfs>, root: &Path, format: u32) -> io::R
         FORMAT_FILE,
         format!("{FORMAT}{format}\n").as_bytes(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vfs::SimFs;
+
+    #[test]
+    fn a_file_without_a_published_start_has_published_all() {
+        let (fs, root): (Arc<dyn Vfs>, _) = (Arc::new(SimFs::new(1)), Path::new("/data"));
+        fs.create_dir_all(root).unwrap();
+        start(&fs, root, 7).unwrap();
+        let (second, _) = start(&fs, root, 8).unwrap();
+        assert_eq!((second.identity.start, second.published_start), (2, 0));
+
+        let mut bytes = encode(&second);
+        bytes.truncate(bytes.len() - 12);
+        bytes.extend(crc(0, &bytes).to_le_bytes());
+        replace(&fs, root, FILE, &bytes).unwrap();
+        let (third, _) = start(&fs, root, 9).unwrap();
+        assert_eq!(third.identity.id, 7);
+        assert_eq!((third.identity.start, third.published_start), (3, 2));
+    }
 }

@@ -335,6 +335,7 @@ impl Directory {
         let path = self.root.join(identity::FILE);
         let bytes = self.small_file(&path)?;
         identity::decode(&bytes)
+            .map(|stored| stored.identity)
             .ok_or_else(|| Finding::damage(&path, 0, "it does not match its checksum"))
     }
 

@@ -10,9 +10,10 @@ use logd_proto::rpc::{PROTOCOL_OF_LINEAGES, PROTOCOL_VERSION, PROTOCOL_VERSION_M
 use logd_replication::peers::disk_id;
 use logd_replication::raft::DiskId;
 use parking_lot::RwLock;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
 /// How every release refuses requests until it has opened its metadata.
@@ -20,9 +21,11 @@ pub(crate) const NOT_A_MEMBER: &str = "this broker belongs to no cluster yet";
 
 pub struct BrokerIdentity {
     wire: RwLock<rpc::Identity>,
-    /// This start is being registered: from now on others may know of it from us.
-    registering: AtomicBool,
-    /// A start of our disk that others know of and that is not this one: our disk is an older copy.
+    /// The last start of our disk that others may know from this data directory.
+    published_start: AtomicU64,
+    /// The starts of other disks in the membership file. After a restart they can be newer than the applied metadata.
+    peer_starts: RwLock<BTreeMap<DiskId, u64>>,
+    /// A start of our disk that others know of and that we have not published: our disk is an older copy.
     stale_disk_detected: watch::Sender<Option<u64>>,
     /// The latest metadata generation that a peer has reported.
     newest_generation: watch::Sender<u32>,
@@ -36,7 +39,13 @@ impl std::fmt::Debug for BrokerIdentity {
 
 impl BrokerIdentity {
     /// `build`: what this broker's build understands.
-    pub fn new(build: FeatureLevel, disk: u128, start: u64, seeds: Vec<String>) -> Arc<Self> {
+    pub fn new(
+        build: FeatureLevel,
+        disk: u128,
+        start: u64,
+        published_start: u64,
+        seeds: Vec<String>,
+    ) -> Arc<Self> {
         let wire = rpc::Identity {
             cluster_id: String::new(),
             node_id: None,
@@ -53,7 +62,8 @@ impl BrokerIdentity {
         };
         Arc::new(Self {
             wire: RwLock::new(wire),
-            registering: AtomicBool::new(false),
+            published_start: AtomicU64::new(published_start),
+            peer_starts: RwLock::default(),
             stale_disk_detected: watch::channel(None).0,
             newest_generation: watch::channel(0).0,
         })
@@ -122,17 +132,43 @@ impl BrokerIdentity {
         });
     }
 
-    pub(super) fn begin_registration(&self) {
-        self.registering.store(true, Ordering::Release);
+    pub(super) fn start(&self) -> u64 {
+        self.wire.read().start
+    }
+
+    pub(super) fn published_start(&self) -> u64 {
+        self.published_start.load(Ordering::Acquire)
+    }
+
+    /// Call this once the disk has it, and before anybody else can.
+    pub(super) fn set_published_start(&self, start: u64) {
+        self.published_start.store(start, Ordering::Release);
+    }
+
+    pub(super) fn peer_starts(&self) -> BTreeMap<DiskId, u64> {
+        self.peer_starts.read().clone()
+    }
+
+    /// 0 for a disk that has never registered.
+    pub(super) fn peer_start(&self, disk: DiskId) -> u64 {
+        self.peer_starts.read().get(&disk).copied().unwrap_or(0)
+    }
+
+    pub(super) fn set_peer_starts(&self, starts: BTreeMap<DiskId, u64>) {
+        *self.peer_starts.write() = starts;
     }
 
     /// A peer knows of this start of our disk.
     pub(super) fn on_known_start(&self, start: u64) {
-        let ours = self.wire.read().start;
-        let registering = self.registering.load(Ordering::Acquire);
-        if start > ours || (start == ours && !registering) {
-            self.stale_disk_detected.send_replace(Some(start));
+        if start > self.published_start() {
+            self.stale_disk_detected
+                .send_modify(|known| *known = Some(start).max(*known));
         }
+    }
+
+    /// Whether a peer knows of a start of our disk that we have not published. Such a disk must not vote.
+    pub fn is_stale(&self) -> bool {
+        self.stale_disk_detected.borrow().is_some()
     }
 
     /// Resolves when a peer knows of a later start of our disk, with that start.

@@ -34,6 +34,7 @@ mod reassignment;
 mod replica_selector;
 mod replicas;
 mod start;
+mod takeover;
 
 pub use admin::access::{AccessAdmin, AlterAccessError};
 pub use admin::add_partitions::{CreatePartitionsError, NewPartitions};
@@ -79,6 +80,7 @@ pub use membership::discovery::ClusterStartError;
 pub use membership::file::{MembershipFile, MembershipFileError, PendingMetadataChange};
 pub use membership::lifecycle::BrokerLifecycle;
 pub use membership::seed_monitor::SeedMonitor;
+pub use membership::stale_copy::{StaleCopy, accept_stale_copy};
 pub use membership::start_status::StartStatus;
 pub use metadata::access::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
 pub use metadata::command::{

@@ -14,6 +14,7 @@ use super::metadata::level::{AboveLevel, FeatureLevel};
 use super::metadata::machine::{Metadata, Outgrown, View, encode};
 use super::metadata::stale_plans::{assigns_replicas, stale_broker};
 use super::metadata::state::ClusterState;
+use super::takeover::refuse_takeover;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -75,7 +76,7 @@ pub struct MetadataClient {
     node_id: AtomicI32,
     cluster_id: String,
     disk: DiskId,
-    identity: Arc<BrokerIdentity>,
+    pub(super) identity: Arc<BrokerIdentity>,
     pub(super) group: Group<Metadata>,
     view: View,
     #[cfg(debug_assertions)]
@@ -392,6 +393,19 @@ impl MetadataClient {
         // Read the role first: once it says that we lead, the state is as new as the log.
         let role = self.group.role();
         let state = self.view();
+        if let Command::RegisterBroker(new) | Command::RegisterWitness(new) = command
+            && let Some(holder) = state.holder_of(new)
+        {
+            if !role.serving {
+                return Err(ProposeError::NotLeader {
+                    leader: role.leader,
+                });
+            }
+            let controller = self.identity.to_wire();
+            if let Some(why) = refuse_takeover(holder, new, &controller, &self.peers).await {
+                return Ok((Answer::Refused(why), state.applied));
+            }
+        }
         match state.admits(command) {
             Ok(())
                 if state.features < FeatureLevel::REPLICA_PLACEMENT

@@ -169,12 +169,13 @@ impl PeerRequestHandler for PeerRequestRouter {
     }
 
     fn known_start(&self, disk: DiskId) -> u64 {
+        let remembered = self.identity.peer_start(disk);
         let Some(cluster) = self.cluster() else {
-            return 0;
+            return remembered;
         };
         let view = cluster.view();
         let known = view.brokers.values().find(|b| b.replica == disk);
-        known.map_or(0, |b| b.start)
+        known.map_or(0, |b| b.start).max(remembered)
     }
 
     fn check_certificate(

@@ -10,6 +10,7 @@ use super::membership::discovery::{ClusterStartError, discover};
 use super::membership::file::MembershipFile;
 use super::membership::registration::{open_metadata, register};
 use super::membership::rejoin::rejoin;
+use super::membership::stale_copy::StaleCopy;
 use super::metadata::command::Refusal;
 use super::peer_requests::PeerRequestRouter;
 use futures_util::future::BoxFuture;
@@ -37,61 +38,87 @@ pub fn start_cluster<'a>(
     discovery: &'a watch::Sender<admin::Search>,
 ) -> BoxFuture<'a, Result<Arc<Cluster>, ClusterStartError>> {
     Box::pin(async move {
-        let membership = MembershipFile::read(&context.data_dir)?;
-        context.peers.address_book().advertise(&spec.rpc_addr);
-        let mode = match membership {
-            Some(membership) => rejoin(&spec, &context, membership).await?,
-            None => discover(&spec, &context, discovery).await?,
-        };
-        context.start_status.clear();
-        let seeds_deadline = Instant::now() + JOINING_SEEDS_TIMEOUT;
-        let metadata = Arc::new(open_metadata(&context, &mode).await?);
-        let cluster = Arc::new(Cluster::new(metadata.clone(), &context));
-        requests.open(&cluster);
-        let node_id = tokio::select! {
+        let stored = StaleCopy::read(&context.data_dir).map_err(ClusterStartError::DataDir)?;
+        if let Some(copy) = stored {
+            return Err(ClusterStartError::StaleCopy(copy));
+        }
+        let refusal = tokio::select! {
             biased;
-            // A level that is too high also ends the metadata group, but this error says better why.
-            outgrown = metadata.outgrown() => return Err(outgrown.into()),
-            registered = register(&metadata, &spec, &context, &mode) => registered?,
-            start = context.identity.stale_disk_detected() => return Err(stale_disk_error(&context, start)),
-            surpassed = context.identity.superseded() => return Err(surpassed.into()),
-            never = announce_address(&context.peers, &spec.seeds) => match never {},
-            // After a restart of all brokers, none votes before the others have told it what it had
-            // acknowledged.
-            () = cluster.acknowledged.clone().report_to_peers() => {
-                return Err(ProposeError::Stopped("the links to peers are gone".into()).into());
+            known = context.identity.stale_disk_detected() => {
+                Refusal::OldDisk { start: context.identity.published_start(), known }
             }
+            entered = enter_cluster(spec, &context, requests, discovery) => match entered {
+                Err(ClusterStartError::Refused(refusal)) => refusal,
+                other => return other,
+            },
         };
-        context.start_status.clear();
-        metadata.set_node_id(node_id);
-        // A new cluster serves no client before the features of its build are usable.
-        if let Some(older) = mode.older_seeds() {
-            // The level must not rise above what these seeds understand.
-            await_registered(&cluster, older, Instant::now() + JOINING_SEEDS_TIMEOUT).await;
-            cluster.controller.set_initial_feature_level().await;
-        } else if metadata.is_controller() {
-            cluster.controller.raise_feature_level().await;
-        }
-        // Until the other seeds have registered, this broker would report a healthy cluster without them, and give new
-        // topics too few replicas. This wait comes second, because a witness joins only after the level has risen.
-        if let Some(joining) = mode.joining_seeds() {
-            await_registered(&cluster, joining, seeds_deadline).await;
-        }
-        context
-            .identity
-            .set_cluster(cluster.cluster_id(), Some(node_id));
-        let state = cluster.view();
-        info!(
-            cluster_id = cluster.cluster_id(),
-            node_id,
-            witness = spec.witness,
-            brokers = state.brokers.len(),
-            topics = state.topics.len(),
-            partitions = state.partitions(),
-            "metadata loaded"
-        );
-        Ok(cluster)
+        let Some(copy) = StaleCopy::from_refusal(&refusal) else {
+            return Err(ClusterStartError::Refused(refusal));
+        };
+        copy.store(&context.data_dir).await;
+        Err(ClusterStartError::StaleCopy(copy))
     })
+}
+
+async fn enter_cluster(
+    spec: BrokerSpec,
+    context: &BrokerContext,
+    requests: &PeerRequestRouter,
+    discovery: &watch::Sender<admin::Search>,
+) -> Result<Arc<Cluster>, ClusterStartError> {
+    let membership = MembershipFile::read(&context.data_dir)?;
+    context.peers.address_book().advertise(&spec.rpc_addr);
+    let mode = match membership {
+        Some(membership) => rejoin(&spec, context, membership).await?,
+        None => discover(&spec, context, discovery).await?,
+    };
+    context.start_status.clear();
+    let seeds_deadline = Instant::now() + JOINING_SEEDS_TIMEOUT;
+    let metadata = Arc::new(open_metadata(context, &mode).await?);
+    let cluster = Arc::new(Cluster::new(metadata.clone(), context));
+    requests.open(&cluster);
+    let node_id = tokio::select! {
+        biased;
+        // A level that is too high also ends the metadata group, but this error says better why.
+        outgrown = metadata.outgrown() => return Err(outgrown.into()),
+        registered = register(&metadata, &spec, context, &mode) => registered?,
+        surpassed = context.identity.superseded() => return Err(surpassed.into()),
+        never = announce_address(&context.peers, &spec.seeds) => match never {},
+        // After a restart of all brokers, none votes before the others have told it what it had
+        // acknowledged.
+        () = cluster.acknowledged.clone().report_to_peers() => {
+            return Err(ProposeError::Stopped("the links to peers are gone".into()).into());
+        }
+    };
+    context.start_status.clear();
+    metadata.set_node_id(node_id);
+    // A new cluster serves no client before the features of its build are usable.
+    if let Some(older) = mode.older_seeds() {
+        // The level must not rise above what these seeds understand.
+        await_registered(&cluster, older, Instant::now() + JOINING_SEEDS_TIMEOUT).await;
+        cluster.controller.set_initial_feature_level().await;
+    } else if metadata.is_controller() {
+        cluster.controller.raise_feature_level().await;
+    }
+    // Until the other seeds have registered, this broker would report a healthy cluster without them, and give new
+    // topics too few replicas. This wait comes second, because a witness joins only after the level has risen.
+    if let Some(joining) = mode.joining_seeds() {
+        await_registered(&cluster, joining, seeds_deadline).await;
+    }
+    context
+        .identity
+        .set_cluster(cluster.cluster_id(), Some(node_id));
+    let state = cluster.view();
+    info!(
+        cluster_id = cluster.cluster_id(),
+        node_id,
+        witness = spec.witness,
+        brokers = state.brokers.len(),
+        topics = state.topics.len(),
+        partitions = state.partitions(),
+        "metadata loaded"
+    );
+    Ok(cluster)
 }
 
 /// Waits until these seeds are members. One that fails meanwhile must not keep the others from starting.
@@ -101,9 +128,4 @@ async fn await_registered(cluster: &Cluster, seeds: &BTreeSet<DiskId>, deadline:
     if tokio::time::timeout_at(deadline, all).await.is_err() {
         warn!("a seed that was running has not joined the cluster; starting without it");
     }
-}
-
-fn stale_disk_error(context: &BrokerContext, known: u64) -> ClusterStartError {
-    let start = context.disk.identity().start;
-    ClusterStartError::Refused(Refusal::OldDisk { start, known })
 }

@@ -139,15 +139,21 @@ impl JoiningBroker {
         let leaders = Arc::new(LeaderTable::default());
         let stale_disk_check = cluster::StaleDiskCheck::new(disk.clone(), data_dir.clone());
         let seeds = seeds::as_told(spec, data_dir);
-        let identity =
-            BrokerIdentity::new(environment.build, environment.disk_id, spec.start, seeds);
+        let identity = BrokerIdentity::new(
+            environment.build,
+            environment.disk_id,
+            spec.start,
+            disk.published_start(),
+            seeds,
+        );
         let requests =
             PeerRequestRouter::new(identity.clone(), leaders.clone(), stale_disk_check.clone());
         let detector = FailureDetector::default();
         let (heartbeats, checked) = (detector.clone(), stale_disk_check.clone());
+        let own = identity.clone();
         let exchange = Exchange::new(
             Arc::new(move |disk| heartbeats.has_heartbeat_from(disk)),
-            Arc::new(move || checked.is_done()),
+            Arc::new(move || checked.is_done() && !own.is_stale()),
             space_probe(disk, config.storage.reserve_bytes),
         );
         let exchange = exchange.with_catch_up_limits(ReceiverLimits::of(

@@ -143,7 +143,7 @@ async fn come(
     let (own, leaders) = (disk.identity(), Arc::new(LeaderTable::default()));
     let stale_disk_check = StaleDiskCheck::new(disk.clone(), data_dir.clone());
     let (id, start) = (own.id, own.start);
-    let identity = BrokerIdentity::new(build, id, start, seeds.clone());
+    let identity = BrokerIdentity::new(build, id, start, disk.published_start(), seeds.clone());
     let requests =
         PeerRequestRouter::new(identity.clone(), leaders.clone(), stale_disk_check.clone());
     let detector = FailureDetector::default();

@@ -87,6 +87,7 @@ mod settings_as_written;
 mod settings_restart;
 mod share_groups;
 mod squeezed_batches;
+mod stale_disks;
 mod starts;
 #[cfg(feature = "tiered")]
 mod tiered;

@@ -16,9 +16,11 @@ use crate::lineage::Lineage;
 use crate::membership::bootstrap::SeedIdentity;
 use crate::membership::discovery::identify;
 use crate::membership::file::{MembershipFile, MembershipFileError, PendingMetadataChange};
+use crate::membership::stale_copy::StaleCopy;
 use crate::metadata::command::Command;
 use crate::metadata::machine::{METADATA_LOG, encode};
 use crate::replicas::generations::FORCE_PATIENCE;
+use crate::replicas::heal;
 use futures_util::future::BoxFuture;
 use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{Connector, disk_id};
@@ -236,6 +238,11 @@ impl Rescue {
                 RescueError::Interrupted(format!("the disk took more than {FORCE_PATIENCE:?}"))
             })?;
             let term = forced.map_err(|e| RescueError::Interrupted(e.to_string()))?;
+            // The operator has accepted that this copy is the newest.
+            let local = DataDir::local(data_dir);
+            heal::forget(&local, METADATA_LOG)
+                .and_then(|()| StaleCopy::remove(&local))
+                .map_err(|e| RescueError::Interrupted(e.to_string()))?;
             card.lineage = Lineage {
                 generation,
                 survivor: me,
@@ -463,6 +470,7 @@ mod tests {
             cluster_id: "c".into(),
             node_id: 2,
             peers: BTreeMap::new(),
+            starts: BTreeMap::new(),
             lineage: FIRST,
             unfinished: Some(PendingMetadataChange::Recovery {
                 voters: vec![set(&[me, 7, 8])],

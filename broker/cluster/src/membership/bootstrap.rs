@@ -35,6 +35,8 @@ pub struct SeedIdentity {
     pub lineage: Lineage,
     /// The seed reaches the controller, and a majority of the metadata quorum.
     pub metadata_led: bool,
+    /// The last start of the caller's disk that the seed knows of.
+    pub known_start: u64,
 }
 
 /// Each seed's address, with its response or the reason for none.

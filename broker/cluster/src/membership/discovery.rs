@@ -6,10 +6,11 @@
 use super::bootstrap::{
     BootstrapDecision, DiscoveredBrokers, DiscoveryStatus, LocalBroker, SeedIdentity,
     SeedResponses, decide_bootstrap, decide_from_identities, discovered_brokers, joining_seeds,
-    older_builds,
+    older_builds, responding,
 };
 use super::context::{BrokerContext, BrokerSpec};
 use super::file::{MembershipFile, MembershipFileError};
+use super::stale_copy::{StaleCopy, publish_start};
 use crate::identity::NOT_A_MEMBER;
 use crate::lineage::{Lineage, MetadataSuperseded};
 use crate::metadata::command::{Refusal, UNASSIGNED};
@@ -49,6 +50,10 @@ pub enum ClusterStartError {
     Metadata(#[from] ProposeError),
     #[error("the controller rejected the request: {0}")]
     Refused(Refusal),
+    #[error(transparent)]
+    StaleCopy(StaleCopy),
+    #[error("a file in the data directory cannot be read or written: {0}")]
+    DataDir(std::io::Error),
     #[error("the cluster refuses this broker: {0}")]
     NotTakenIn(String),
     #[error(
@@ -158,6 +163,7 @@ async fn poll_seeds(
     };
     loop {
         let responses = identify_all(spec.seeds.clone(), context).await;
+        compare_starts(context, &responses, Lineage::default());
         // Publish our status before requesting the others': of two concurrent brokers, at least one sees the
         // other's.
         discovery.send_replace(status_to_wire(discovered_brokers(&own, &responses)));
@@ -192,12 +198,22 @@ async fn poll_seeds(
                     });
                 }
                 Err(JoinFailure::Refused(why)) => return Err(ClusterStartError::NotTakenIn(why)),
+                Err(JoinFailure::DataDir(error)) => return Err(ClusterStartError::DataDir(error)),
                 Err(JoinFailure::Retriable(why)) => why,
             },
             BootstrapDecision::Wait(why) => why,
         };
         context.start_status.set_waiting(why);
         sleep(SEED_POLL_INTERVAL).await;
+    }
+}
+
+/// Tells our identity what the seeds know of our disk. Metadata from before a forced recovery does not count.
+pub(super) fn compare_starts(context: &BrokerContext, responses: &SeedResponses, ours: Lineage) {
+    for (_, seed) in responding(responses) {
+        if seed.lineage.generation >= ours.generation {
+            context.identity.on_known_start(seed.known_start);
+        }
     }
 }
 
@@ -278,8 +294,10 @@ pub(crate) async fn identify(
     let response = client
         .identify(IdentifyRequest { caller }, SEED_TIMEOUT)
         .await;
-    let broker = response.map_err(|e| e.to_string())?.broker;
-    let broker = broker.ok_or("its response has no broker identity")?;
+    let response = response.map_err(|e| e.to_string())?;
+    let broker = response
+        .broker
+        .ok_or("its response has no broker identity")?;
     let disk = <[u8; 16]>::try_from(&broker.disk_incarnation[..])
         .map_err(|_| "its response has no disk id")?;
     Ok(SeedIdentity {
@@ -290,6 +308,7 @@ pub(crate) async fn identify(
         features: FeatureLevel::new(broker.feature_level),
         lineage: Lineage::from_wire(broker.lineage),
         metadata_led: broker.metadata_led,
+        known_start: response.known_start,
     })
 }
 
@@ -316,6 +335,7 @@ async fn controller_address(seed: &str, connector: &Connector) -> Option<String>
 pub(super) enum JoinFailure {
     Refused(String),
     Retriable(String),
+    DataDir(std::io::Error),
 }
 
 pub(super) async fn join(
@@ -356,7 +376,7 @@ pub(super) async fn join(
             host: host.clone(),
             port: u32::from(*port),
         });
-    context.identity.begin_registration();
+    publish_start(context).await.map_err(JoinFailure::DataDir)?;
     let request = JoinRequest {
         caller: Some(context.identity.to_wire()),
         rpc_address: spec.rpc_addr.clone(),
@@ -381,6 +401,7 @@ pub(super) async fn join(
         cluster_id: response.cluster_id,
         node_id: response.node_id,
         peers: BTreeMap::from([(seed.disk, (UNASSIGNED, address.to_owned()))]),
+        starts: BTreeMap::new(),
         lineage: seed.lineage,
         unfinished: None,
     };

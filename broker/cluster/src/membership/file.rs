@@ -1,4 +1,4 @@
-//! The membership file, `cluster.json`: the cluster ID, this broker's ID, and the peers' last addresses.
+//! The membership file, `cluster.json`: the cluster ID, this broker's ID, and the peers' last addresses and starts.
 //!
 //! A starting broker relies on it until the metadata log is known to be committed. It is replaced by rename. An
 //! unreadable file is an error and does not count as missing, because a broker without one might bootstrap a
@@ -23,6 +23,10 @@ pub struct MembershipFile {
     pub node_id: i32,
     /// Others' disks, and where they were last.
     pub peers: BTreeMap<DiskId, (i32, String)>,
+    /// The last registered start of each other disk, including replaced ones. A restarted broker applies its metadata
+    /// log only after an election, in which an older copy of a disk must not vote.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub starts: BTreeMap<DiskId, u64>,
     /// The lineage of the metadata log in the same data directory.
     #[serde(default, skip_serializing_if = "Lineage::is_first")]
     pub lineage: Lineage,
@@ -131,6 +135,7 @@ mod tests {
             cluster_id: "c".into(),
             node_id: 2,
             peers: BTreeMap::from([(7, (1, "a:1".into()))]),
+            starts: BTreeMap::new(),
             lineage: Lineage::default(),
             unfinished: None,
         }

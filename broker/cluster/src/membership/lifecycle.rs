@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use logd_base::watch;
 use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{FailureDetector, Peers};
-use logd_replication::raft::off_the_loop;
+use logd_replication::raft::{DiskId, off_the_loop};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,9 @@ impl BrokerLifecycle {
             let peers = wanted
                 .into_iter()
                 .map(|(disk, a)| (disk, (a.node_id, a.rpc)));
+            let starts = self.update_peer_starts();
             let membership = MembershipFile {
+                starts,
                 cluster_id: self.metadata.cluster_id().to_owned(),
                 node_id: self.metadata.node_id(),
                 peers: peers.collect_btree::<BTreeMap<_, _>>(),
@@ -64,6 +66,24 @@ impl BrokerLifecycle {
                 return;
             }
         }
+    }
+
+    /// A replaced disk stays listed, because it may return. The cluster refuses a removed one anyway.
+    fn update_peer_starts(&self) -> BTreeMap<DiskId, u64> {
+        let (identity, state) = (&self.metadata.identity, self.metadata.view());
+        let mut starts = identity.peer_starts();
+        for broker in state.brokers.values() {
+            let start = starts.entry(broker.replica).or_default();
+            *start = broker.start.max(*start);
+        }
+        starts.retain(|disk, _| *disk != self.metadata.disk() && !state.removed.contains(disk));
+        identity.set_peer_starts(starts.clone());
+        starts
+    }
+
+    /// Resolves when another process has registered with a copy of this broker's data directory.
+    pub async fn replaced_by_copy(&self) {
+        self.metadata.identity.stale_disk_detected().await;
     }
 
     /// Resolves when this broker is no member of the cluster any more.

@@ -4,6 +4,8 @@
 //! 2. With one, [`rejoin`] checks that the cluster and its metadata are still the same.
 //! 3. [`registration`] opens the metadata group and registers, while [`announce`] spreads our address.
 //! 4. [`lifecycle`] then keeps the connections and the file current, until the broker is decommissioned.
+//!
+//! In the first three steps, [`stale_copy`] keeps an older copy of a data directory out.
 
 pub(super) mod announce;
 pub(super) mod bootstrap;
@@ -15,4 +17,5 @@ pub(super) mod lifecycle;
 pub(super) mod registration;
 pub(super) mod rejoin;
 pub(super) mod seed_monitor;
+pub(super) mod stale_copy;
 pub(super) mod start_status;

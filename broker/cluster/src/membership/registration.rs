@@ -4,6 +4,7 @@ use super::cluster_id;
 use super::context::{BrokerContext, BrokerSpec};
 use super::discovery::{ClusterStartError, SEED_POLL_INTERVAL, StartMode, open_log};
 use super::file::MembershipFile;
+use super::stale_copy::publish_start;
 use super::start_status::WAIT_LOG_INTERVAL;
 use crate::command_error::CommandError;
 use crate::lineage::Lineage;
@@ -11,6 +12,7 @@ use crate::metadata::command::{BrokerInfo, Command, Refusal, UNASSIGNED};
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::machine::{Metadata, View};
 use crate::metadata_client::{MetadataClient, PROPOSAL_TIMEOUT, propose_locally};
+use crate::replicas::heal;
 use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{PeerAddress, PeerState};
 use logd_replication::raft::{
@@ -35,9 +37,8 @@ pub(crate) async fn open_metadata(
         // First the lineage, then the cluster: others must not think that this broker is still of
         // the old lineage.
         context.identity.set_lineage(membership.lineage);
-        context
-            .identity
-            .set_cluster(&membership.cluster_id, Some(membership.node_id));
+        context.identity.set_peer_starts(membership.starts.clone());
+        context.identity.set_cluster(&membership.cluster_id, None);
         context.peers.set(&addresses(membership));
     }
     let (log, lineage) = (open_log(context)?, context.identity.lineage());
@@ -62,7 +63,8 @@ pub(crate) async fn open_metadata(
         founders: older.is_some().then(|| BTreeSet::from([me])),
         stamp: Arc::new(unstamped),
         timers: Timers::Own,
-        floor: 0,
+        floor: heal::unreached_floor(&context.data_dir, &log)
+            .map_err(ClusterStartError::DataDir)?,
         generation: lineage.generation,
         begins: lineage.term,
         client_data: false,
@@ -145,27 +147,13 @@ pub(crate) async fn register(
         index
     } else {
         await_handshake(context).await;
-        context.identity.begin_registration();
-        loop {
-            match metadata.register(info.clone(), spec.witness).await {
-                Ok(registration) => break registration.index,
-                // Not final: the refusal may come from local metadata that is still being replayed.
-                Err(CommandError::Refused(Refusal::AboveLevel(why))) => {
-                    context.start_status.set_waiting(format!(
-                        "the feature level of witnesses, or a start without --witness ({why})"
-                    ))
-                }
-                Err(CommandError::Refused(why)) => return Err(ClusterStartError::Refused(why)),
-                Err(CommandError::Unavailable(error @ ProposeError::Stopped(_))) => {
-                    return Err(error.into());
-                }
-                Err(error) => context
-                    .start_status
-                    .set_waiting(format!("a majority of the metadata quorum ({error})")),
-            }
-            connect_registered(metadata, context);
-            sleep(SEED_POLL_INTERVAL).await;
+        if context.identity.published_start() > 0 {
+            check_registered_start(metadata, &info, spec, context).await?;
         }
+        publish_start(context)
+            .await
+            .map_err(ClusterStartError::DataDir)?;
+        propose_registration(metadata, &info, spec, context).await?
     };
     let mut view = metadata.watch();
     loop {
@@ -185,6 +173,62 @@ pub(crate) async fn register(
                 "the metadata to be up to date (applied {applied} of {index} entries)"
             ));
         }
+    }
+}
+
+/// Fails if the metadata has a start of our disk that we have not published.
+///
+/// One peer's metadata may lag, so this goes through the log: a registration of start 0 is refused with the registered
+/// start. It succeeds only for a disk that the metadata does not list.
+async fn check_registered_start(
+    metadata: &MetadataClient,
+    info: &BrokerInfo,
+    spec: &BrokerSpec,
+    context: &BrokerContext,
+) -> Result<(), ClusterStartError> {
+    let query = BrokerInfo {
+        start: 0,
+        ..info.clone()
+    };
+    let start = context.identity.published_start();
+    match propose_registration(metadata, &query, spec, context).await {
+        Err(ClusterStartError::Refused(Refusal::OldDisk { known, .. })) => match known > start {
+            true => Err(ClusterStartError::Refused(Refusal::OldDisk {
+                start,
+                known,
+            })),
+            false => Ok(()),
+        },
+        other => other.map(drop),
+    }
+}
+
+/// Waits for a controller, and returns the index of the registration's entry.
+async fn propose_registration(
+    metadata: &MetadataClient,
+    info: &BrokerInfo,
+    spec: &BrokerSpec,
+    context: &BrokerContext,
+) -> Result<u64, ClusterStartError> {
+    loop {
+        match metadata.register(info.clone(), spec.witness).await {
+            Ok(registration) => return Ok(registration.index),
+            // Not final: the refusal may come from local metadata that is still being replayed.
+            Err(CommandError::Refused(Refusal::AboveLevel(why))) => {
+                context.start_status.set_waiting(format!(
+                    "the feature level of witnesses, or a start without --witness ({why})"
+                ))
+            }
+            Err(CommandError::Refused(why)) => return Err(ClusterStartError::Refused(why)),
+            Err(CommandError::Unavailable(error @ ProposeError::Stopped(_))) => {
+                return Err(error.into());
+            }
+            Err(error) => context
+                .start_status
+                .set_waiting(format!("a majority of the metadata quorum ({error})")),
+        }
+        connect_registered(metadata, context);
+        sleep(SEED_POLL_INTERVAL).await;
     }
 }
 

@@ -9,11 +9,13 @@
 use super::bootstrap::{SeedIdentity, SeedResponses, responding};
 use super::context::{BrokerContext, BrokerSpec};
 use super::discovery::{
-    ClusterStartError, JoinFailure, SEED_POLL_INTERVAL, StartMode, identify_all, join, open_log,
+    ClusterStartError, JoinFailure, SEED_POLL_INTERVAL, StartMode, compare_starts, identify_all,
+    join, open_log,
 };
 use super::file::{MembershipFile, PendingMetadataChange};
 use crate::lineage::Lineage;
 use crate::metadata::machine::{METADATA_LOG, Outgrown};
+use crate::replicas::heal;
 use logd_proto::collect::CollectBTree;
 use logd_replication::raft::off_the_loop;
 use std::collections::BTreeSet;
@@ -67,6 +69,7 @@ pub(crate) async fn rejoin(
     loop {
         let responses = identify_all(addresses(spec, &membership), context).await;
         check_same_cluster(spec, context, &membership, &responses)?;
+        compare_starts(context, &responses, membership.lineage);
         let why = match decide_rejoin(&membership, &responses) {
             RejoinDecision::Discard(lineage) => {
                 warn!(
@@ -75,6 +78,8 @@ pub(crate) async fn rejoin(
                     "the metadata was recovered by force without this broker; discarding the local metadata"
                 );
                 membership.lineage = lineage;
+                // The operator may have recovered the metadata from an older copy of a disk.
+                membership.starts.clear();
                 membership.unfinished = Some(PendingMetadataChange::Adoption);
                 membership.write(&context.data_dir)?;
                 discard_metadata(context, &mut membership).await?;
@@ -132,6 +137,7 @@ async fn discard_metadata(
     let deleted = off_the_loop(move || disk.delete_log(METADATA_LOG)).await;
     let deleted = deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
     deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
+    heal::forget(&context.data_dir, METADATA_LOG).map_err(ClusterStartError::DataDir)?;
     membership.unfinished = None;
     membership.write(&context.data_dir)?;
     let generation = membership.lineage.generation;
@@ -189,6 +195,7 @@ async fn try_rejoin(
                 }));
             }
             Err(JoinFailure::Refused(why)) => return Err(ClusterStartError::NotTakenIn(why)),
+            Err(JoinFailure::DataDir(error)) => return Err(ClusterStartError::DataDir(error)),
             Err(JoinFailure::Retriable(reason)) => why = reason,
         }
     }
@@ -214,6 +221,7 @@ mod tests {
             cluster_id: "c".into(),
             node_id: 2,
             peers: BTreeMap::from([(7, (1, "a:1".into())), (8, (3, "b:1".into()))]),
+            starts: BTreeMap::new(),
             lineage: lineage(generation, 0),
             unfinished: None,
         }
@@ -232,6 +240,7 @@ mod tests {
             features: FeatureLevel::FIRST,
             lineage,
             metadata_led,
+            known_start: 0,
         };
         (format!("{disk}:1"), Ok(seed))
     }

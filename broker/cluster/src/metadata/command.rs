@@ -248,10 +248,24 @@ pub enum Refusal {
     Founded(String),
     #[error(
         "the data directory is an older copy (restored from a backup?): its start counter is {start}, but the \
-         cluster has seen {known}. It may lack acknowledged records and must not vote; move it away and let the \
-         broker join as a new one"
+         cluster has seen {known}"
     )]
     OldDisk { start: u64, known: u64 },
+    /// The leader refused the registration, and did not write it to the log.
+    #[error(
+        "the data directory is an older copy of that of broker {node}, which is running at {address}"
+    )]
+    DiskInUse {
+        node: i32,
+        address: String,
+        start: u64,
+    },
+    /// The leader refused the registration, and did not write it to the log.
+    #[error(
+        "broker {node} is running at {address} with another data directory: give this broker an address of its own \
+         (rpc.advertise), or stop that one to replace it"
+    )]
+    AddressInUse { node: i32, address: String },
     #[error("there is no broker {0}")]
     UnknownBroker(i32),
     #[error(

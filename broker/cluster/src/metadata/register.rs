@@ -9,6 +9,13 @@ use super::command::{Answer, BrokerInfo, Refusal, UNASSIGNED};
 use super::state::ClusterState;
 
 impl ClusterState {
+    /// The broker whose ID this registration would get: the one with its disk, or else the one at its address.
+    pub(crate) fn holder_of(&self, info: &BrokerInfo) -> Option<&BrokerInfo> {
+        let same_place = |b: &&BrokerInfo| !info.rpc.is_empty() && b.rpc == info.rpc;
+        let same_disk = self.brokers.values().find(|b| b.replica == info.replica);
+        same_disk.or_else(|| self.brokers.values().find(same_place))
+    }
+
     /// A disk keeps the node id it was given. A new disk at the address of a known broker replaces that
     /// broker's, and takes its id; any other gets the next one.
     pub(super) fn register(&mut self, info: BrokerInfo, witness: bool) -> Answer {
@@ -21,8 +28,9 @@ impl ClusterState {
                 level: self.features,
             });
         }
-        let same_disk = self.brokers.values().find(|b| b.replica == info.replica);
-        if let Some(known) = same_disk
+        let holder = self.holder_of(&info);
+        if let Some(known) = holder
+            && known.replica == info.replica
             && info.start <= known.start
             && *known
                 != (BrokerInfo {
@@ -37,11 +45,7 @@ impl ClusterState {
                 known: known.start,
             });
         }
-        let same_place = self
-            .brokers
-            .values()
-            .find(|b| !info.rpc.is_empty() && b.rpc == info.rpc);
-        let node = match same_disk.or(same_place) {
+        let node = match holder {
             Some(known) => known.id,
             None if info.id != UNASSIGNED => info.id,
             None => self.last_node_id + 1,

@@ -102,6 +102,21 @@ pub fn set_floor(data_dir: &DataDir, key: LogKey, floor: u64) -> io::Result<()> 
     write(data_dir, key, &note)
 }
 
+/// The index that `log` must still reach before it votes, or 0. Forgets a floor that it has reached.
+///
+/// # Errors
+/// If there is a note and it cannot be read.
+pub(crate) fn unreached_floor(data_dir: &DataDir, log: &Log) -> io::Result<u64> {
+    let Some(Note { floor, .. }) = read(data_dir, log.key())? else {
+        return Ok(0);
+    };
+    if log.bounds().last.is_none_or(|last| last.index < floor) {
+        return Ok(floor);
+    }
+    forget(data_dir, log.key())?;
+    Ok(0)
+}
+
 /// Opens a replica's log; one that is to be written again is thrown away first. Says how far it must
 /// come before it votes. Blocks.
 ///

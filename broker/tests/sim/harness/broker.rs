@@ -19,12 +19,13 @@ use logd::partition::Partition;
 use logd::peers::Connector;
 use logd::raft::Members;
 use logd_proto::Uuid;
-use logd_storage::vfs::{Fault, SimFs, Vfs};
+use logd_storage::vfs::{Fault, Open, SimFs, Vfs};
 use logd_storage::{Disk, DiskOptions, DiskTuning, Log, OpenError, Pump, Space};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::io::IoSlice;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -39,6 +40,8 @@ pub const QUICK_DISK: Range<u64> = 1..3;
 /// but what they send is late by up to this time.
 const IDLE_STEP_MS: u64 = 20;
 const MAINTENANCE_INTERVAL_MS: u64 = 200;
+
+pub type DiskSnapshot = Vec<(PathBuf, Vec<u8>)>;
 
 fn address_of(broker: usize) -> String {
     format!("broker-{broker}")
@@ -214,6 +217,14 @@ impl Broker {
             ..self.disk_options.clone()
         };
         let disk = Disk::open_tuned(fs.clone(), Path::new(ROOT), options, tuning, &|_| {})?;
+        match bug {
+            InjectedBug::WipedDisk => drop(disk.publish_start(self.pid + 1)),
+            InjectedBug::CountsRefusedStarts => {
+                drop(disk.publish_start(disk.identity().start - 1));
+                drop(fs.remove_file(&Path::new(ROOT).join("stale-disk.json")));
+            }
+            _ => {}
+        }
         (self.pid, self.last_step, self.last_checkpoint) = (self.pid + 1, now, now);
         (self.has_power, self.paused_until) = (true, 0);
         let clock = self.wall_clock.clone();
@@ -268,6 +279,32 @@ impl Broker {
     pub fn replace_disk(&mut self) {
         (self.fs, self.disk_id) = (SimFs::new(self.rng.next()), self.disk_id + 100);
         self.restore_disk_size();
+    }
+
+    /// Copies all files at one instant, as a volume snapshot does.
+    pub fn snapshot_disk(&self) -> DiskSnapshot {
+        let contents = |path: PathBuf| Some((path.clone(), self.fs.contents(&path)?));
+        self.fs.files().into_iter().filter_map(contents).collect()
+    }
+
+    /// Restores a snapshot of this disk. The process must have ended.
+    pub fn roll_back_disk(&mut self, snapshot: &DiskSnapshot) {
+        self.fs = SimFs::new(self.rng.next());
+        self.restore_disk_size();
+        let how = Open {
+            write: true,
+            create: true,
+            ..Open::default()
+        };
+        for (path, bytes) in snapshot {
+            let folder = path.parent().expect("a folder");
+            self.fs.create_dir_all(folder).expect("a folder");
+            let file = self.fs.open(path, how).expect("a file");
+            file.write_all_at(&[IoSlice::new(bytes)], 0)
+                .and_then(|()| file.sync_data())
+                .and_then(|()| self.fs.sync_dir(folder))
+                .expect("a durable file");
+        }
     }
 
     /// `None` without a process.

@@ -25,6 +25,8 @@ pub enum InjectedBug {
     TransfersLost,
     /// A disk that was lost is replaced by an empty one that votes under the old name.
     WipedDisk,
+    /// Every start counts as one that the cluster may know of, and a refusal is forgotten.
+    CountsRefusedStarts,
     /// One broker's compaction drops the last value of a key.
     LosesLast,
     /// One broker's compaction drops tombstones before what they remove.

@@ -12,6 +12,7 @@ mod mirror;
 mod network_partitions;
 mod replication;
 pub mod share_groups;
+mod stale_disks;
 mod stale_replicas;
 #[cfg(feature = "tiered")]
 mod tiered;

@@ -107,6 +107,7 @@ impl World {
             features: FeatureLevel::FIRST,
             lineage: Lineage::default(),
             metadata_led: false,
+            known_start: 0,
         }
     }
 
@@ -351,6 +352,7 @@ fn empty(disk: u64, seeds: &[&str]) -> Result<SeedIdentity, String> {
         features: FeatureLevel::FIRST,
         lineage: Lineage::default(),
         metadata_led: false,
+        known_start: 0,
     })
 }
 

@@ -201,8 +201,17 @@ impl Broker {
 
     /// Runs `logd recover-metadata` with this broker's settings.
     pub fn recover_metadata(&self, accept_data_loss: bool) -> Output {
+        self.run_lossy("recover-metadata", accept_data_loss)
+    }
+
+    /// Runs `logd accept-stale-disk` with this broker's settings.
+    pub fn accept_stale_disk(&self, accept_data_loss: bool) -> Output {
+        self.run_lossy("accept-stale-disk", accept_data_loss)
+    }
+
+    fn run_lossy(&self, subcommand: &str, accept_data_loss: bool) -> Output {
         let mut command = self.command();
-        command.arg("recover-metadata");
+        command.arg(subcommand);
         command.args(accept_data_loss.then_some("--accept-data-loss"));
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         command.output().expect("the broker's binary runs")
