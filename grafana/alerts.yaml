@@ -42,6 +42,16 @@ groups:
           description: "Topics, configuration, ACLs and replica assignments cannot change until a majority of the metadata quorum is up and connected. Partitions with a majority stay online."
           runbook: "docs/alerts.md#logdnocontroller"
 
+      # Without a controller, every broker's metadata ages, and LogdNoController fires.
+      - alert: LogdMetadataStale
+        expr: logd_metadata_age_seconds{job="logd"} > 30 and on (job) max by (job) (logd_controller_available{job="logd"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The metadata of {{ $labels.instance }} was last known to be current {{ $value | humanizeDuration }} ago"
+          description: "The broker is cut off from the other brokers. It misses changes of topics, users and ACLs, and serves no client if it knows of one."
+          runbook: "docs/alerts.md#logdmetadatastale"
+
       # The second term covers partitions that no broker reports, such as those of a broker that is stuck in start-up.
       # It needs the metrics of every live broker.
       - alert: LogdLeaderlessPartition

@@ -70,6 +70,19 @@ tests:
         exp_samples:
           - { labels: '{problem="expired"}', value: 1 }
 
+  - name: one broker is cut off from the controller
+    interval: 5m
+    input_series:
+      - { series: 'logd_metadata_age_seconds{job="logd",instance="a"}', values: "0 300 600" }
+      - { series: 'logd_metadata_age_seconds{job="logd",instance="b"}', values: "0x2" }
+      - { series: 'logd_controller_available{job="logd",instance="a"}', values: "1 0 0" }
+      - { series: 'logd_controller_available{job="logd",instance="b"}', values: "1x2" }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="LogdMetadataStale",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{instance="a"}', value: 1 }
+
   - name: one broker closes a port
     interval: 5m
     input_series:

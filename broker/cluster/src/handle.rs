@@ -10,6 +10,7 @@ use super::controller::Controller;
 use super::failover::host::TwoReplicaFailover;
 use super::failover::{TwoReplicaFailoverTask, monitor_controller};
 use super::forced_recovery::partition::PartitionRecovery;
+use super::freshness::MetadataFreshness;
 use super::leaders::claims::ClaimQueue;
 use super::leaders::commit_index::request_missing_commits;
 use super::leaders::disk_monitor::{SyncLatencies, monitor_slow_disk, monitor_stalled_disk};
@@ -63,6 +64,7 @@ impl Deref for Cluster {
 /// The fields of a [`Cluster`].
 pub struct ClusterParts {
     pub metadata: Arc<MetadataClient>,
+    pub freshness: Arc<MetadataFreshness>,
     pub peers: Peers,
     pub leaders: Arc<LeaderTable>,
     pub copies: Arc<CopyMonitor>,
@@ -245,6 +247,7 @@ impl Cluster {
                 planner: planner.clone(),
                 metadata: metadata.clone(),
             }),
+            freshness: Arc::new(MetadataFreshness::new(metadata.clone(), peers.clone())),
             acknowledged: Arc::new(AcknowledgedPositions {
                 stale_disk_check: context.stale_disk_check.clone(),
                 metadata: metadata.clone(),
@@ -321,6 +324,7 @@ impl Cluster {
     /// Starts the tasks of a member of the metadata group. The controller's run everywhere, and wait for leadership.
     pub fn spawn_metadata_tasks(self: &Arc<Self>, tasks: &mut TaskSupervisor) {
         tasks.spawn("membership", self, |c| c.lifecycle.clone().follow_brokers());
+        tasks.spawn_critical("metadata-freshness", self.freshness.clone().run());
         tasks.spawn("removal-check", self, |c| {
             c.lifecycle.clone().poll_for_removal()
         });

@@ -3,6 +3,7 @@
 //! | Part | Responsibility |
 //! |---|---|
 //! | [`MetadataClient`] | Reads the replicated metadata, and proposes commands |
+//! | [`MetadataFreshness`] | Fetches the metadata from a peer if Raft does not deliver it |
 //! | [`Controller`] | On the metadata's leader: voters, feature level, balancing |
 //! | [`Decommissioner`], [`PlacementRepairer`] | On the same broker: empty leaving brokers, and repair fragile placements |
 //! | [`ReplicaReconciler`] | Opens, rebuilds and deletes the local replicas |
@@ -17,6 +18,7 @@ mod controller;
 mod data_dir;
 mod failover;
 mod forced_recovery;
+mod freshness;
 mod handle;
 mod identity;
 mod leaders;
@@ -60,6 +62,7 @@ pub use failover::host::TwoReplicaFailover;
 pub use forced_recovery::metadata::{Rescue, RescueError, RescueRefusal};
 pub use forced_recovery::partition::{PartitionRecovery, RecoverError};
 pub use forced_recovery::rules::{Choice, Held, RecoveryRefusal, decide as decide_recovery};
+pub use freshness::MetadataFreshness;
 pub use handle::{Cluster, ClusterParts};
 pub use identity::BrokerIdentity;
 pub use leaders::claims::ClaimQueue;

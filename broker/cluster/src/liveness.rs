@@ -51,6 +51,17 @@ impl BrokerLiveness {
         broker.is_some_and(|b| self.is_disk_alive(b.replica))
     }
 
+    /// As [`Self::is_alive`], and also true if only this broker's own connections to it fail.
+    pub(super) fn is_working(&self, node: i32) -> bool {
+        let view = self.metadata.view();
+        view.brokers.get(&node).is_some_and(|broker| {
+            let disk = broker.replica;
+            self.is_disk_alive(disk)
+                || (self.detector.has_heartbeat_from(disk)
+                    && self.detector.is_reachable_indirectly(disk))
+        })
+    }
+
     /// Whether a broker's heartbeats report a slow or full disk.
     pub fn disk_is_slow(&self, node: i32) -> bool {
         let view = self.metadata.view();

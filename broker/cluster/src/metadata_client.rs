@@ -11,7 +11,7 @@ use super::metadata::command::{
     UNASSIGNED,
 };
 use super::metadata::level::{AboveLevel, FeatureLevel};
-use super::metadata::machine::{Metadata, Outgrown, View, encode};
+use super::metadata::machine::{Metadata, Outgrown, View, ViewPublisher, encode};
 use super::metadata::stale_plans::{assigns_replicas, stale_broker};
 use super::metadata::state::ClusterState;
 use super::takeover::refuse_takeover;
@@ -27,8 +27,8 @@ use logd_replication::raft::{DiskId, Group, Outcome, Pending, Proposal, ProposeE
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tracing::{debug, warn};
@@ -79,6 +79,7 @@ pub struct MetadataClient {
     pub(super) identity: Arc<BrokerIdentity>,
     pub(super) group: Group<Metadata>,
     view: View,
+    pub(super) publisher: Weak<ViewPublisher>,
     #[cfg(debug_assertions)]
     views_taken: std::sync::atomic::AtomicU64,
     peers: Peers,
@@ -98,6 +99,7 @@ impl MetadataClient {
         identity: Arc<BrokerIdentity>,
         group: Group<Metadata>,
         view: View,
+        publisher: Weak<ViewPublisher>,
         peers: Peers,
         settings: DynamicConfig,
     ) -> Self {
@@ -108,6 +110,7 @@ impl MetadataClient {
             identity,
             group,
             view,
+            publisher,
             #[cfg(debug_assertions)]
             views_taken: 0.into(),
             peers,

@@ -315,6 +315,7 @@ impl PeerRequestHandler for PeerRequestRouter {
                 let response = Body::PartitionLoadResponse(cluster?.planner.local_partition_load());
                 Some(Box::pin(std::future::ready(response)))
             }
+            Body::MetadataFetchRequest(_) => Some(cluster?.freshness.serve_fetch()),
             Body::ClaimsRequest(request) => {
                 let claims = Body::Leaders(self.leaders.claims_of(request.node_id));
                 Some(Box::pin(std::future::ready(claims)))

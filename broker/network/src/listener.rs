@@ -122,6 +122,7 @@ struct Listening {
 pub struct SocketServer {
     limits: SharedLimits,
     stop: watch::Sender<bool>,
+    suspended: watch::Receiver<bool>,
     accepting: JoinSet<()>,
 }
 
@@ -130,8 +131,15 @@ impl SocketServer {
         Self {
             limits,
             stop: watch::channel(false).0,
+            suspended: watch::channel(false).1,
             accepting: JoinSet::new(),
         }
+    }
+
+    /// While `suspended` is true, the listeners close their connections as at a shutdown, and each new one at once.
+    #[must_use]
+    pub fn suspended_by(self, suspended: watch::Receiver<bool>) -> Self {
+        Self { suspended, ..self }
     }
 
     /// What the connections of all listeners count against.
@@ -149,8 +157,13 @@ impl SocketServer {
         protocol: Arc<impl Protocol>,
     ) -> Result<(), BindError> {
         let (listener, stopping) = (listener.listen()?, self.stop.subscribe());
-        self.accepting
-            .spawn(accept(listener, protocol, self.limits.clone(), stopping));
+        self.accepting.spawn(accept(
+            listener,
+            protocol,
+            self.limits.clone(),
+            stopping,
+            self.suspended.clone(),
+        ));
         Ok(())
     }
 
@@ -193,8 +206,9 @@ async fn accept(
     protocol: Arc<impl Protocol>,
     limits: SharedLimits,
     mut stopping: watch::Receiver<bool>,
+    mut suspended: watch::Receiver<bool>,
 ) {
-    let mut connections = JoinSet::new();
+    let (mut connections, mut closing) = (JoinSet::new(), watch::Sender::new(false));
     let admit = |peer: IpAddr, is_proxy| match is_proxy {
         true => limits.admit_proxy(),
         false => limits.admit(peer.to_canonical()),
@@ -203,11 +217,17 @@ async fn accept(
     loop {
         tokio::select! {
             _ = stopping.changed() => break,
+            Ok(()) = suspended.changed() => if *suspended.borrow_and_update() {
+                std::mem::replace(&mut closing, watch::Sender::new(false)).send_replace(true);
+            },
             Some(ended) = connections.join_next(), if !connections.is_empty() => if let Err(error) = ended {
                 error!(%error, "a connection's task panicked; the connection is gone, the broker goes on");
             },
             () = &mut pause, if paused => paused = false,
             accepted = listener.socket.accept(), if !paused => match accepted {
+                Ok((_, peer)) if *suspended.borrow() => {
+                    log_closed(peer, &listener.name, "this broker's metadata is stale");
+                }
                 Ok((socket, peer)) => match admit(peer.ip(), protocol.is_proxy(peer.ip())) {
                     Ok(permit) => {
                         // Answers are written whole; waiting for more to send only delays them.
@@ -219,7 +239,7 @@ async fn accept(
                         if paused {
                             pause.set(tokio::time::sleep(wait));
                         }
-                        let served = protocol.clone().serve(socket, peer, stopping.clone());
+                        let served = protocol.clone().serve(socket, peer, closing.subscribe());
                         connections.spawn(async move {
                             served.await;
                             drop(permit);
@@ -239,5 +259,48 @@ async fn accept(
         }
     }
     drop(listener);
+    closing.send_replace(true);
     while connections.join_next().await.is_some() {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    /// Sends one byte, and keeps the connection until it is told to stop.
+    struct Greeter;
+
+    impl Protocol for Greeter {
+        async fn serve(
+            self: Arc<Self>,
+            mut socket: TcpStream,
+            _: SocketAddr,
+            mut stopping: watch::Receiver<bool>,
+        ) {
+            socket.write_u8(1).await.unwrap();
+            stopping.wait_for(|stop| *stop).await.unwrap();
+        }
+
+        fn refused(&self, _: ConnectionLimitError) {}
+    }
+
+    #[tokio::test]
+    async fn a_suspended_server_closes_old_and_new_connections_and_then_resumes() {
+        let suspended = watch::Sender::new(false);
+        let mut server = SocketServer::new(SharedLimits::new(10, 10, 1 << 20))
+            .suspended_by(suspended.subscribe());
+        let listener = Listener::bind("test", ([127, 0, 0, 1], 0).into()).unwrap();
+        let address = listener.address();
+        server.add(listener, Arc::new(Greeter)).unwrap();
+        let connect = async || TcpStream::connect(address).await.unwrap();
+        for _ in 0..2 {
+            let mut open = connect().await;
+            assert_eq!(open.read_u8().await.unwrap(), 1);
+            suspended.send_replace(true);
+            assert!(open.read_u8().await.is_err());
+            assert!(connect().await.read_u8().await.is_err());
+            suspended.send_replace(false);
+        }
+    }
 }

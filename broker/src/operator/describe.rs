@@ -205,6 +205,12 @@ impl Ready {
                 }
             }
         }
+        if self.cluster.freshness.is_fetched() {
+            unreported_brokers.push(api::UnreportedBroker {
+                node_id: self.cluster.node_id(),
+                reason: "the controller's metadata log does not reach it, so it fetches the metadata from other brokers".to_owned(),
+            });
+        }
         let slow = view.brokers.keys().copied();
         let slow_disks: Vec<i32> = slow
             .filter(|n| {

@@ -124,7 +124,13 @@ impl OperatorService {
 
     fn ready(&self) -> Result<&Ready, Status> {
         let not_yet = || Status::unavailable("this broker belongs to no cluster yet");
-        self.ready.get().ok_or_else(not_yet)
+        let ready = self.ready.get().ok_or_else(not_yet)?;
+        match ready.cluster.freshness.is_stale() {
+            true => Err(Status::unavailable(
+                "this broker serves nobody, because it cannot get the newer metadata that other brokers have",
+            )),
+            false => Ok(ready),
+        }
     }
 
     /// The service, for whoever may ask it this.

@@ -605,6 +605,10 @@ pub fn set_previous_disk_failure(failed: bool) {
     set(&PREVIOUS_DISK_FAILURE, &[], f64::from(u8::from(failed)));
 }
 
+pub fn set_metadata_age(age: Duration) {
+    set(&METADATA_AGE, &[], age.as_secs_f64());
+}
+
 pub fn set_controller_available(available: bool) {
     set(&CONTROLLER_AVAILABLE, &[], f64::from(u8::from(available)));
 }

@@ -142,6 +142,8 @@ declare_metrics! {
     // Raft.
     /// 1 if this broker reaches the active controller and a majority of the metadata quorum
     CONTROLLER_AVAILABLE: Gauge = "logd_controller_available";
+    /// how long ago heartbeats with a majority of the metadata quorum last showed that this broker's metadata was current
+    METADATA_AGE: Gauge = "logd_metadata_age_seconds";
     /// On the controller, 1 for the state of continuous balancing: disabled, paused, reassigning, waiting or balanced
     BALANCER_STATE: Gauge = "logd_balancer_state", labels ["state"];
     /// entries proposed to this broker's Raft groups

@@ -83,6 +83,7 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     set_start(true);
     set_previous_disk_failure(false);
     set_controller_available(true);
+    set_metadata_age(std::time::Duration::ZERO);
     let traffic = topic_traffic("orders");
     traffic.produced(1, 100);
     denied(ApiKey::Fetch.name(), true);

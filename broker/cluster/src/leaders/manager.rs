@@ -60,7 +60,7 @@ impl LeadershipManager {
     /// do its in-sync replicas count.
     pub fn live_claim(&self, topic: &Uuid, index: i32) -> Option<Claim> {
         let view = self.metadata.view();
-        let is_alive = |node| self.liveness.is_alive(node);
+        let is_alive = |node| self.liveness.is_working(node);
         let claim = self.leaders.get(topic, index);
         claim.filter(|claim| claim.is_live(&view, topic, index, is_alive))
     }

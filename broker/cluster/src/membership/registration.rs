@@ -57,6 +57,7 @@ pub(crate) async fn open_metadata(
         .stale_disk_check
         .watch_peers(context.peers.detector());
     let (machine, view) = Metadata::new(context.identity.build());
+    let publisher = machine.publisher();
     let group = GroupSpec {
         name: "metadata".into(),
         replica: me,
@@ -91,6 +92,7 @@ pub(crate) async fn open_metadata(
         context.identity.clone(),
         group,
         view,
+        publisher,
         context.peers.clone(),
         context.settings.clone(),
     ))

@@ -13,7 +13,7 @@ use logd_replication::raft::{Apply, Committed, EntryKind};
 use logd_storage::{EntryId, LogKey};
 use serde::Deserialize;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tracing::error;
 
 /// The metadata log's directory name: Kafka reserves the id 1 for it.
@@ -30,12 +30,46 @@ const SNAPSHOT_EVERY: u64 = 10_000;
 /// Everybody's view of the cluster on this broker.
 pub type View = watch::Receiver<Arc<ClusterState>>;
 
+/// Writes the view, which never goes back to an earlier entry.
+pub(crate) struct ViewPublisher {
+    build: FeatureLevel,
+    view: watch::Sender<Arc<ClusterState>>,
+}
+
+impl ViewPublisher {
+    /// Wakes the readers even if the view is newer already.
+    fn publish(&self, state: ClusterState) {
+        let mut state = Arc::new(state);
+        self.view.send_modify(|shown| {
+            if state.applied >= shown.applied {
+                std::mem::swap(shown, &mut state);
+            }
+        });
+    }
+
+    /// Shows a peer's state at entry `index`, and returns whether the view was older.
+    ///
+    /// # Errors
+    /// If this build cannot read the state.
+    pub fn publish_fetched(&self, state: &[u8], index: u64) -> io::Result<bool> {
+        let mut state = ClusterState::decode(state).map_err(|e| invalid("a peer's metadata", e))?;
+        let (build, level) = (self.build, state.features);
+        if level > build {
+            return Err(invalid("a peer's metadata", Outgrown { build, level }));
+        }
+        state.applied = index;
+        let is_newer = index > self.view.borrow().applied;
+        if is_newer {
+            self.publish(state);
+        }
+        Ok(is_newer)
+    }
+}
+
 /// The state machine. Its [`View`] shows the current state.
 pub struct Metadata {
-    /// What this build understands.
-    build: FeatureLevel,
     state: ClusterState,
-    view: watch::Sender<Arc<ClusterState>>,
+    publisher: Arc<ViewPublisher>,
     snapshot: Option<(EntryId, Bytes)>,
 }
 
@@ -44,29 +78,33 @@ impl Metadata {
         let (view, viewer) = watch::channel(Arc::new(ClusterState::default()));
         (
             Self {
-                build,
                 state: ClusterState::default(),
-                view,
+                publisher: Arc::new(ViewPublisher { build, view }),
                 snapshot: None,
             },
             viewer,
         )
     }
 
+    /// The reference is weak, so that the view closes when the state machine stops.
+    pub(crate) fn publisher(&self) -> Weak<ViewPublisher> {
+        Arc::downgrade(&self.publisher)
+    }
+
     fn publish(&self) {
-        self.view.send_replace(Arc::new(self.state.clone()));
+        self.publisher.publish(self.state.clone());
     }
 
     /// Stops at a level that this build does not understand, and shows that level. The stored state
     /// stays as it was, and a newer build can go on from there.
     fn check(&self, level: FeatureLevel) -> io::Result<()> {
-        if level <= self.build {
+        let build = self.publisher.build;
+        if level <= build {
             return Ok(());
         }
         let mut shown = self.state.clone();
         shown.features = level;
-        self.view.send_replace(Arc::new(shown));
-        let build = self.build;
+        self.publisher.view.send_replace(Arc::new(shown));
         Err(invalid("metadata", Outgrown { build, level }))
     }
 

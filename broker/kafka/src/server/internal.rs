@@ -72,12 +72,17 @@ impl InternalListener {
 }
 
 /// Refuses anonymous requests while this broker is secured. The broker that relays them may have other settings.
+/// Refuses all requests while its metadata is stale, as the ports do.
 #[derive(Debug)]
 struct InternalApi(Api);
 
 impl Handler for InternalApi {
     async fn take(&self, context: Context, request: Request) -> Answering {
-        if context.principal.is_anonymous() && self.0.0.settings.snapshot().config.is_secured() {
+        let services = &self.0.0;
+        if services.cluster.freshness.is_stale()
+            || (context.principal.is_anonymous()
+                && services.settings.snapshot().config.is_secured())
+        {
             return Box::pin(std::future::ready(Answer::Close));
         }
         self.0.take(context, request).await

@@ -109,6 +109,8 @@ struct Heartbeats {
     stopping: bool,
     /// The disks that the peer reaches, according to its last heartbeat.
     reachable: BTreeSet<DiskId>,
+    /// From its last heartbeat, or its last response to one; 0 if its build reports none.
+    metadata_index: u64,
 }
 
 impl Heartbeats {
@@ -133,6 +135,7 @@ pub struct FailureDetector {
     /// When this process was last seen running, and when it last resumed after a pause.
     running: Arc<RwLock<(Option<Instant>, Option<Instant>)>>,
     lease_expiries: Arc<AtomicU64>,
+    own_metadata_index: Arc<AtomicU64>,
 }
 
 impl FailureDetector {
@@ -227,6 +230,31 @@ impl FailureDetector {
         if !times.reachable.iter().eq(reachable.clone()) {
             times.reachable = reachable.copied().collect();
         }
+    }
+
+    /// Sets the index of this broker's metadata that heartbeats and their responses report.
+    pub fn set_own_metadata_index(&self, index: u64) {
+        self.own_metadata_index.store(index, Ordering::Relaxed);
+    }
+
+    pub(super) fn own_metadata_index(&self) -> u64 {
+        self.own_metadata_index.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_metadata_index(&self, disk: DiskId, index: u64) {
+        self.peers.write().entry(disk).or_default().metadata_index = index;
+    }
+
+    /// The metadata indexes of the peers that have recently sent a heartbeat or responded to one.
+    pub fn metadata_indexes(&self) -> Vec<(DiskId, u64)> {
+        let is_recent = |at: Option<Instant>| at.is_some_and(|at| at.elapsed() < HEARTBEAT_TIMEOUT);
+        let peers = self.peers.read();
+        let heard = peers
+            .iter()
+            .filter(|(_, peer)| is_recent(peer.received) || is_recent(peer.acknowledged));
+        heard
+            .map(|(disk, peer)| (*disk, peer.metadata_index))
+            .collect()
     }
 
     /// Whether another peer reports that it reaches `disk`.

@@ -35,6 +35,9 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+/// The feature level from which a build understands `Heartbeat`.
+const HEARTBEATS_SINCE: u32 = 18;
+
 /// Pauses between two dials: short after a loss, so that a restart is noticed; longer for one who stays away.
 const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(1);
@@ -148,8 +151,12 @@ impl RequestSender {
 /// `None` for the urgent stream.
 fn lane_of(body: &Body) -> Option<Lane> {
     let Body::Group(message) = body else {
-        // Gossip must not delay heartbeats.
-        return matches!(body, Body::Gossip(_)).then_some(Lane::Small);
+        // These must not delay heartbeats.
+        return match body {
+            Body::Gossip(_) => Some(Lane::Small),
+            Body::MetadataFetchRequest(_) => Some(Lane::Bulk),
+            _ => None,
+        };
     };
     match message.kind.as_ref()? {
         Kind::Append(append) => (!append.entries.is_empty()).then_some(Lane::Bulk),
@@ -424,8 +431,10 @@ impl LinkTask {
                             disk_is_slow: self.detector.own_disk_is_slow(),
                             hears: reachable.encode(self.detector.live_peers()),
                         };
-                        urgent_table.send_heartbeat(match self.detector.reports_stopping() {
-                            true => Body::Heartbeat(Heartbeat { ping: Some(ping), stopping: true }),
+                        let stopping = self.detector.reports_stopping();
+                        let metadata_index = self.detector.own_metadata_index();
+                        urgent_table.send_heartbeat(match stopping || features >= HEARTBEATS_SINCE {
+                            true => Body::Heartbeat(Heartbeat { ping: Some(ping), stopping, metadata_index }),
                             false => Body::Ping(ping),
                         });
                     }
@@ -439,6 +448,10 @@ impl LinkTask {
                     timer.record_response(Instant::now());
                     if let Some(sent) = in_flight.take_if(|_| envelope.id == HEARTBEAT_ID) {
                         self.detector.record_ack(self.sender.to, sent);
+                        if let Some(Body::Heartbeat(response)) = &envelope.body {
+                            self.detector
+                                .record_metadata_index(self.sender.to, response.metadata_index);
+                        }
                         let alive = PeerState::Alive {
                             connection,
                             start,

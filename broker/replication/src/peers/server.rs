@@ -20,8 +20,8 @@ use logd_proto::rpc::peer::broker_server::Broker;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{
-    Done, GroupMessage, IdentifyRequest, IdentifyResponse, Identity, JoinRequest, JoinResponse,
-    Lineage, ProposeRequest, ProposeResponse,
+    Done, GroupMessage, Heartbeat, IdentifyRequest, IdentifyResponse, Identity, JoinRequest,
+    JoinResponse, Lineage, ProposeRequest, ProposeResponse,
 };
 use std::future::ready;
 use std::panic::AssertUnwindSafe;
@@ -370,7 +370,15 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
             if let Some(ping) = heartbeat.ping {
                 on_heartbeat(stream, ping, heartbeat.stopping);
             }
-            DONE
+            let detector = &stream.context.detector;
+            detector.record_metadata_index(disk, heartbeat.metadata_index);
+            match heartbeat.metadata_index {
+                0 => DONE,
+                _ => Body::Heartbeat(Heartbeat {
+                    metadata_index: detector.own_metadata_index(),
+                    ..Heartbeat::default()
+                }),
+            }
         }
         Some(Body::CreditRequest(request)) => {
             return spawned(

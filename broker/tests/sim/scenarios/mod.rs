@@ -13,6 +13,7 @@ mod network_partitions;
 mod replication;
 pub mod share_groups;
 mod stale_disks;
+mod stale_metadata;
 mod stale_replicas;
 #[cfg(feature = "tiered")]
 mod tiered;

@@ -649,7 +649,7 @@ pub struct Ping {
     #[prost(uint64, repeated, tag = "3")]
     pub hears: ::prost::alloc::vec::Vec<u64>,
 }
-/// A ping with further facts, from feature level 18. It takes the ping's place while one of them holds.
+/// A ping with further facts, for builds that support feature level 18.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heartbeat {
     #[prost(message, optional, tag = "1")]
@@ -657,6 +657,21 @@ pub struct Heartbeat {
     /// The sender is shutting down. It still votes, but should lead nothing.
     #[prost(bool, tag = "2")]
     pub stopping: bool,
+    /// The index of the sender's metadata. If it is not 0, the response is a heartbeat with the receiver's index alone.
+    #[prost(uint64, tag = "3")]
+    pub metadata_index: u64,
+}
+/// Asks for the receiver's metadata. It is sent only to a peer whose heartbeats have an index.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MetadataFetchRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MetadataFetchResponse {
+    /// The last entry of the metadata log that the state includes.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// As in a snapshot of the metadata group.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub state: ::prost::bytes::Bytes,
 }
 /// Asks whether the receiver could take over a group's leadership now, from feature level 18.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

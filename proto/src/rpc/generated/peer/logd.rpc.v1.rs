@@ -7,7 +7,7 @@ pub struct Envelope {
     pub id: u64,
     #[prost(
         oneof = "envelope::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 40, 30, 31, 45, 46, 32, 50, 51, 60, 61, 62"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 40, 30, 31, 45, 46, 32, 50, 51, 60, 61, 62, 63, 64"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
@@ -81,6 +81,10 @@ pub mod envelope {
         TransferProbe(crate::rpc::v1::TransferProbe),
         #[prost(message, tag = "62")]
         TransferProbeResponse(crate::rpc::v1::TransferProbeResponse),
+        #[prost(message, tag = "63")]
+        MetadataFetchRequest(crate::rpc::v1::MetadataFetchRequest),
+        #[prost(message, tag = "64")]
+        MetadataFetchResponse(crate::rpc::v1::MetadataFetchResponse),
     }
 }
 /// Generated client implementations.
