@@ -106,8 +106,14 @@ impl Unit {
     }
 }
 
-/// A duration in any letter case, if it is a whole number of milliseconds.
+/// A duration in any letter case, if it is a whole number of milliseconds. The unit `M` is refused, because it may mean months.
 fn milliseconds(text: &str) -> Option<i64> {
+    if text
+        .split(|c: char| !c.is_ascii_alphabetic())
+        .any(|unit| unit == "M")
+    {
+        return None;
+    }
     let length = parse_duration(&text.to_ascii_lowercase())?;
     let is_whole = length.subsec_nanos().is_multiple_of(1_000_000);
     i64::try_from(length.as_millis()).ok().filter(|_| is_whole)
@@ -125,6 +131,13 @@ fn either(letter: &str, bits: u32) -> String {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn months_are_not_read_as_minutes() {
+        assert!(Unit::Milliseconds.read("6M").is_err());
+        assert_eq!(Unit::Milliseconds.read("6m"), Ok(360_000));
+        assert_eq!(Unit::Milliseconds.read("6MS"), Ok(6));
+    }
 
     #[test]
     fn times_are_read_as_people_write_them() {
@@ -267,7 +280,9 @@ mod tests {
                 Unit::Minutes | Unit::Hours => number / 3_600_000,
             };
             if let Some(text) = unit.shown(number) {
-                prop_assert_eq!(unit.read(&spelled(&text, &upper, blanks)), Ok(number), "{}", text);
+                let spelled = spelled(&text, &upper, blanks);
+                let may_be_months = spelled.trim_end().ends_with('M');
+                prop_assert_eq!(unit.read(&spelled).ok(), Some(number).filter(|_| !may_be_months), "{}", text);
             }
         }
 
