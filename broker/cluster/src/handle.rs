@@ -435,6 +435,7 @@ impl Cluster {
             let (host, registry) = (c.leadership.clone(), c.registry.clone());
             ElectionTask { host, registry }.run()
         });
+        tasks.spawn_once("former-terms", self.leadership.clone().pass_former_terms());
         tasks.spawn("commit-indexes", self, |c| {
             request_missing_commits(c.leadership.clone(), c.registry.clone())
         });

@@ -18,6 +18,7 @@ pub(super) mod disk_monitor;
 pub(super) mod election;
 mod election_wait;
 mod first_election;
+mod former_terms;
 pub(super) mod manager;
 pub(super) mod policy;
 pub(super) mod preferred;

@@ -230,13 +230,32 @@ impl<A: Apply> Group<A> {
         tokio::spawn(self.step_down(term, successor));
     }
 
+    /// Elects the only voter of a group again, in a term after `term`.
+    ///
+    /// # Errors
+    /// If the group's core has ended.
+    pub async fn lead_after(&self, term: u64) -> Result<(), ProposeError> {
+        self.vote_in(self.role().term, term, self.replica).await;
+        self.raft.trigger().elect(false).await.map_err(stopped)
+    }
+
     /// Ends the leadership of `term` by a vote in the next one, as if `successor` had asked for it. The takeover task then
     /// finds a group without a leader.
     fn step_down(&self, term: u64, successor: DiskId) -> impl Future<Output = ()> + use<A> {
+        self.vote_in(term, term + 1, successor)
+    }
+
+    /// Leaves `term` by voting for `successor` in `later_term`.
+    fn vote_in(
+        &self,
+        term: u64,
+        later_term: u64,
+        successor: DiskId,
+    ) -> impl Future<Output = ()> + use<A> {
         let (role, raft) = (self.role.clone(), self.raft.clone());
         let log = self.machine.log().clone();
         let next = RaftVote {
-            leader_id: LeaderId::new(term + 1, successor),
+            leader_id: LeaderId::new(later_term, successor),
             committed: false,
         };
         async move {

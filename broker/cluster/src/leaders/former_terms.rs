@@ -1,0 +1,53 @@
+//! Raises the terms of partitions without other replicas above those that this broker has announced in earlier runs.
+//!
+//! That matters only on an older copy of a disk, which an operator has accepted. Other partitions learn their term from
+//! their peers. These would lead in an earlier term, whose claims the other brokers ignore.
+
+use super::manager::LeadershipManager;
+use logd_proto::Uuid;
+use logd_proto::rpc::peer::envelope::Body;
+use logd_proto::rpc::v1 as rpc;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::warn;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+impl LeadershipManager {
+    /// Runs once, after the replicas are opened.
+    pub(crate) async fn pass_former_terms(self: Arc<Self>) {
+        if !self.registry.all().iter().any(|p| p.raft().is_alone()) {
+            return;
+        }
+        let node_id = self.metadata.node_id();
+        for peer in self.detector.live_peers() {
+            let request = Body::ClaimsRequest(rpc::ClaimsRequest { node_id });
+            if let Ok(Body::Leaders(claims)) = self.peers.request(peer, request, TIMEOUT).await {
+                for claim in claims.leaders {
+                    self.pass_term(&claim).await;
+                }
+            }
+        }
+    }
+
+    async fn pass_term(&self, claim: &rpc::Leader) -> Option<()> {
+        let topic = Uuid::from_bytes(claim.topic_id[..].try_into().ok()?);
+        let replica = self.registry.get(&topic, claim.partition as i32)?;
+        // A partition that has gained replicas since must not be led from this copy.
+        let is_behind = claim.voters == [self.metadata.disk()]
+            && claim.generation == replica.generation()
+            && claim.term > replica.raft().role().term
+            && replica.raft().is_alone();
+        if is_behind {
+            let elected = tokio::time::timeout(TIMEOUT, replica.raft().lead_after(claim.term));
+            if !matches!(elected.await, Ok(Ok(()))) {
+                warn!(
+                    topic = replica.topic(),
+                    partition = replica.index(),
+                    "cannot raise the leader epoch above an earlier run's; restart this broker"
+                );
+            }
+        }
+        Some(())
+    }
+}
