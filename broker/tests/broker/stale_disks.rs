@@ -16,15 +16,6 @@ fn snapshot(broker: &Broker) -> TempDir {
     copy
 }
 
-/// Starts a stopped broker, and returns its log once it has exited with an error.
-fn refused_start(broker: &mut Broker) -> String {
-    let log = tempfile::NamedTempFile::new().unwrap();
-    broker.set(crate::common::LOG, log.path().to_str().unwrap());
-    broker.respawn();
-    until("the start is refused", || !broker.is_running());
-    std::fs::read_to_string(log.path()).unwrap()
-}
-
 async fn cluster_with_records() -> Vec<Broker> {
     let brokers = Broker::cluster(3).start().await;
     brokers[0].create("orders", &[&[1, 2, 3]]).await;
@@ -50,14 +41,14 @@ async fn an_older_copy_stays_refused_until_it_is_emptied() {
     brokers[1].data = older;
     brokers[2].respawn();
     for _ in 0..3 {
-        let log = refused_start(&mut brokers[1]);
+        let log = brokers[1].refused_start();
         assert!(
             log.contains("older copy") && log.contains("accept-stale-disk"),
             "{log}"
         );
     }
     brokers[2].kill();
-    let without_peers = refused_start(&mut brokers[1]);
+    let without_peers = brokers[1].refused_start();
     assert!(without_peers.contains("older copy"), "{without_peers}");
 
     brokers[0].respawn();
@@ -81,9 +72,9 @@ async fn an_operator_can_accept_an_older_copy() {
     assert_eq!(brokers[1].accept_stale_disk(true).status.code(), Some(1));
 
     brokers[1].data = older;
-    refused_start(&mut brokers[1]);
+    brokers[1].refused_start();
     assert_eq!(brokers[1].accept_stale_disk(false).status.code(), Some(2));
-    refused_start(&mut brokers[1]);
+    brokers[1].refused_start();
     assert!(brokers[1].accept_stale_disk(true).status.success());
     brokers[1].restart();
     let all = Vec::from_iter(0..10);
@@ -101,7 +92,7 @@ async fn a_copy_does_not_take_the_id_of_a_running_broker() {
         copy.data = snapshot(original);
         copy.respawn_at(free_addresses(), &seeds);
         until("the copy is refused", || !copy.is_running());
-        let log = refused_start(&mut copy);
+        let log = copy.refused_start();
         let running = format!("which is running at {}", original.rpc);
         assert!(log.contains(&running), "{log}");
     }
@@ -119,7 +110,7 @@ async fn an_empty_disk_does_not_replace_a_running_broker() {
     second.data = tempfile::tempdir().unwrap();
     second.set("--rpc-advertise", &brokers[1].rpc.to_string());
     second.set("--seed", &brokers[0].rpc.to_string());
-    let log = refused_start(&mut second);
+    let log = second.refused_start();
     assert!(log.contains("broker 2 is running at"), "{log}");
 }
 
@@ -139,7 +130,7 @@ async fn a_broker_without_its_active_wal_file_does_not_start() {
         std::fs::remove_file(file).unwrap();
     }
     for _ in 0..2 {
-        let log = refused_start(&mut broker);
+        let log = broker.refused_start();
         assert!(log.contains(".wal is damaged"), "{log}");
     }
 }

@@ -469,6 +469,7 @@ mod tests {
         let card = MembershipFile {
             cluster_id: "c".into(),
             node_id: 2,
+            address: None,
             peers: BTreeMap::new(),
             starts: BTreeMap::new(),
             lineage: FIRST,

@@ -37,6 +37,8 @@ pub struct SeedIdentity {
     pub metadata_led: bool,
     /// The last start of the caller's disk that the seed knows of.
     pub known_start: u64,
+    /// The seed's broker ID and start, once it has registered.
+    pub registered: Option<(i32, u64)>,
 }
 
 /// Each seed's address, with its response or the reason for none.

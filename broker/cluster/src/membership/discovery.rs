@@ -309,6 +309,7 @@ pub(crate) async fn identify(
         lineage: Lineage::from_wire(broker.lineage),
         metadata_led: broker.metadata_led,
         known_start: response.known_start,
+        registered: broker.node_id.map(|node| (node, broker.start)),
     })
 }
 
@@ -400,6 +401,7 @@ pub(super) async fn join(
     let membership = MembershipFile {
         cluster_id: response.cluster_id,
         node_id: response.node_id,
+        address: Some(spec.rpc_addr.clone()),
         peers: BTreeMap::from([(seed.disk, (UNASSIGNED, address.to_owned()))]),
         starts: BTreeMap::new(),
         lineage: seed.lineage,

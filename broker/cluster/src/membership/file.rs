@@ -21,6 +21,9 @@ const FILE: &str = "cluster.json";
 pub struct MembershipFile {
     pub cluster_id: String,
     pub node_id: i32,
+    /// Where this broker ran last. If it responds there to a starting broker, that one is a copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
     /// Others' disks, and where they were last.
     pub peers: BTreeMap<DiskId, (i32, String)>,
     /// The last registered start of each other disk, including replaced ones. A restarted broker applies its metadata
@@ -134,6 +137,7 @@ mod tests {
         MembershipFile {
             cluster_id: "c".into(),
             node_id: 2,
+            address: None,
             peers: BTreeMap::from([(7, (1, "a:1".into()))]),
             starts: BTreeMap::new(),
             lineage: Lineage::default(),

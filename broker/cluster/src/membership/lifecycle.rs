@@ -43,11 +43,17 @@ impl BrokerLifecycle {
             let peers = wanted
                 .into_iter()
                 .map(|(disk, a)| (disk, (a.node_id, a.rpc)));
-            let starts = self.update_peer_starts();
+            let (node_id, starts) = (self.metadata.node_id(), self.update_peer_starts());
             let membership = MembershipFile {
                 starts,
                 cluster_id: self.metadata.cluster_id().to_owned(),
-                node_id: self.metadata.node_id(),
+                node_id,
+                address: self
+                    .metadata
+                    .view()
+                    .brokers
+                    .get(&node_id)
+                    .map(|b| b.rpc.clone()),
                 peers: peers.collect_btree::<BTreeMap<_, _>>(),
                 lineage: self.metadata.lineage(),
                 unfinished: None,

@@ -14,6 +14,7 @@ use super::discovery::{
 };
 use super::file::{MembershipFile, PendingMetadataChange};
 use crate::lineage::Lineage;
+use crate::metadata::command::Refusal;
 use crate::metadata::machine::{METADATA_LOG, Outgrown};
 use crate::replicas::heal;
 use logd_proto::collect::CollectBTree;
@@ -69,6 +70,7 @@ pub(crate) async fn rejoin(
     loop {
         let responses = identify_all(addresses(spec, &membership), context).await;
         check_same_cluster(spec, context, &membership, &responses)?;
+        check_not_running(context, &responses)?;
         compare_starts(context, &responses, membership.lineage);
         let why = match decide_rejoin(&membership, &responses) {
             RejoinDecision::Discard(lineage) => {
@@ -100,8 +102,28 @@ pub(crate) async fn rejoin(
 /// Where others may be: the seeds first.
 fn addresses(spec: &BrokerSpec, membership: &MembershipFile) -> Vec<String> {
     let peers = membership.peers.values().map(|(_, rpc)| rpc);
-    let peers = peers.filter(|rpc| !spec.seeds.contains(rpc) && **rpc != spec.rpc_addr);
-    spec.seeds.iter().chain(peers).cloned().collect()
+    let others = peers.chain(&membership.address);
+    let others = others.filter(|rpc| !spec.seeds.contains(rpc) && **rpc != spec.rpc_addr);
+    spec.seeds.iter().chain(others).cloned().collect()
+}
+
+/// The controller checks this too, but a copy may never find the controller: peers call only its original.
+fn check_not_running(
+    context: &BrokerContext,
+    responses: &SeedResponses,
+) -> Result<(), ClusterStartError> {
+    let same_disk = responding(responses).filter(|(_, seed)| seed.disk == context.identity.disk());
+    for (address, seed) in same_disk {
+        if let Some((node, start)) = seed.registered {
+            let address = address.clone();
+            return Err(ClusterStartError::Refused(Refusal::DiskInUse {
+                node,
+                address,
+                start,
+            }));
+        }
+    }
+    Ok(())
 }
 
 fn check_same_cluster(
@@ -220,6 +242,7 @@ mod tests {
         MembershipFile {
             cluster_id: "c".into(),
             node_id: 2,
+            address: None,
             peers: BTreeMap::from([(7, (1, "a:1".into())), (8, (3, "b:1".into()))]),
             starts: BTreeMap::new(),
             lineage: lineage(generation, 0),
@@ -241,6 +264,7 @@ mod tests {
             lineage,
             metadata_led,
             known_start: 0,
+            registered: None,
         };
         (format!("{disk}:1"), Ok(seed))
     }

@@ -108,6 +108,7 @@ impl World {
             lineage: Lineage::default(),
             metadata_led: false,
             known_start: 0,
+            registered: None,
         }
     }
 
@@ -353,6 +354,7 @@ fn empty(disk: u64, seeds: &[&str]) -> Result<SeedIdentity, String> {
         lineage: Lineage::default(),
         metadata_led: false,
         known_start: 0,
+        registered: None,
     })
 }
 

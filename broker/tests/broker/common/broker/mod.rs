@@ -199,6 +199,15 @@ impl Broker {
         self.restart();
     }
 
+    /// Starts a broker that has exited, and returns its log once it has exited again.
+    pub fn refused_start(&mut self) -> String {
+        let log = tempfile::NamedTempFile::new().expect("a file");
+        let path = log.path().to_str().expect("UTF-8");
+        self.process = BrokerProcess::spawn(self.command(), &owned(&[(super::LOG, path)]));
+        until("the start is refused", || !self.is_running());
+        std::fs::read_to_string(path).expect("its log")
+    }
+
     /// Runs `logd recover-metadata` with this broker's settings.
     pub fn recover_metadata(&self, accept_data_loss: bool) -> Output {
         self.run_lossy("recover-metadata", accept_data_loss)
