@@ -10,6 +10,8 @@
 mod check;
 mod describe;
 mod merge;
+#[cfg(test)]
+mod open_ports_tests;
 mod overrides;
 mod review;
 #[cfg(test)]

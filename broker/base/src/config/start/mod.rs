@@ -45,7 +45,6 @@ pub use kafka_names::SECTION as KAFKA_NAMES;
 pub use layers::{LoadedConfig, OverlayError, Overrides, load, load_with_errors, overlay, texts};
 pub use logd_crypto::{Password, Secret};
 pub use mistakes::{Mistakes, mistakes};
-pub use open_ports::UnguardedPort;
 pub use origin::{LoadError, Origin};
 pub use ranges::range_of;
-pub use resolve::{Config, IneffectiveSetting};
+pub use resolve::{Config, IneffectiveSetting, UnguardedPort};

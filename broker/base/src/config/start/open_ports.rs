@@ -4,14 +4,13 @@
 //! that very port. `node.insecure` opens none of them. Static settings that break this rule stop the start, and dynamic ones
 //! close the port.
 
-use super::resolve::Config;
-use crate::config::live::ConfigSnapshot;
-use crate::config::raw::RawConfig;
+use super::enforcement::StoredSetting;
+use super::resolve::{Config, UnguardedPort};
+use crate::config::raw::{RawConfig, SETTINGS};
 use crate::config::sections::auth::Acls;
 use crate::config::sections::listener::{ListenerConfig, RawListener};
 use crate::config::sections::tls::TlsMode;
 use crate::config::setting::AUTO;
-use std::sync::Arc;
 
 const OPEN_RPC_PORT: &str = "clients need a login or an ACL, but anyone who reaches the inter-broker port (rpc.addr) could \
      replace any password and read all records. Set tls.cert_file and tls.ca_file for mTLS, bind rpc.addr to 127.0.0.1 on a \
@@ -23,19 +22,20 @@ const ADMIN_PORT_NOTE: &str = "the admin port serves only the health probes, bec
 const TREE_NOTE: &str = "the ACLs on the tree apply to this broker's ZooKeeper clients, also while a broker without logins \
      leads the tree, unless that one sets auth.acls";
 
-/// A port beyond loopback that would serve everybody, although the broker restricts its clients elsewhere.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UnguardedPort {
-    /// A listener's name, or `rpc`.
-    pub port: String,
-    /// Says what to do.
-    pub reason: String,
-}
-
 impl Config {
     /// Applies the rule to the static configuration, before any port is bound. Returns the ports that stop the start.
     pub fn check_open_ports(&mut self) -> Vec<UnguardedPort> {
-        let enforced = ConfigSnapshot::resolve(self, None, Arc::default()).0.config;
+        // An explicit `auth.required = true` gives the S3 port a login, and closes the listeners that can have none.
+        let required = SETTINGS
+            .iter()
+            .filter(|setting| self.requires_login && setting.key == "auth.required");
+        let required = required.map(|setting| StoredSetting {
+            setting,
+            value: "true",
+            rejection: None,
+        });
+        let mut enforced = self.clone();
+        enforced.enforce(&self.written, &required.collect::<Vec<_>>());
         let (admin, was_open) = (&enforced.admin, !self.admin.probes_only);
         if was_open && admin.probes_only && admin.token_file.is_none() {
             self.notes.push(ADMIN_PORT_NOTE.to_owned());
@@ -125,6 +125,3 @@ fn close_if_open(listener: &mut ListenerConfig, remedy: &str) -> Option<Unguarde
         reason,
     })
 }
-
-#[cfg(test)]
-mod tests;

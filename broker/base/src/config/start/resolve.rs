@@ -1,7 +1,6 @@
 //! Builds the validated [`Config`] from all sections, at startup and after a dynamic change.
 
 use super::listeners::{self, check_exposure, service_address, service_listener, socket_address};
-use super::open_ports::UnguardedPort;
 use super::ranges::check_ranges;
 use super::{security, tls_files};
 use crate::config::convert::optional;
@@ -79,6 +78,15 @@ pub struct IneffectiveSetting {
     pub is_forced: bool,
     /// The own settings of every listener take precedence, so it changes nothing.
     pub is_overridden_everywhere: bool,
+}
+
+/// A port beyond loopback that would serve everybody, although the broker restricts its clients elsewhere.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnguardedPort {
+    /// A listener's name, or `rpc`.
+    pub port: String,
+    /// Says what to do.
+    pub reason: String,
 }
 
 /// The ports of a broker. Their addresses are looked up only at startup.

@@ -1,7 +1,8 @@
+//! The rule of `start/open_ports`, at the start and under dynamic settings.
+
+use super::{ConfigOverrides, ConfigSnapshot, check};
 use crate::config::fixtures::values;
-use crate::config::live::{ConfigOverrides, ConfigSnapshot, check};
 use crate::config::start::{Config, TlsMode, load};
-use crate::login::console_policy;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -113,14 +114,14 @@ fn an_opened_admin_port_never_has_an_anonymous_console_without_insecure() {
         SCRAM,
     ];
     let config = start("", &variables).unwrap();
-    assert!(!config.admin.probes_only && console_policy(&config).required);
+    assert!(!config.admin.probes_only && config.is_secured());
     let unsecured = [
         ("logd.auth.required", "false"),
         ("logd.auth.acls", "off"),
         ("sasl.enabled.mechanisms", ""),
     ];
     let config = running(&config, &unsecured).config;
-    assert!(!config.is_secured() && console_policy(&config).required);
+    assert!(!config.is_secured() && config.admin.probes_only);
 }
 
 #[test]
