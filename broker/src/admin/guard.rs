@@ -1,5 +1,6 @@
 //! Who may reach the metrics, the status and the console. Probes are for everybody: orchestrators cannot log in.
 
+use crate::config::live::DynamicConfig;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
@@ -9,13 +10,15 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::digest::{SHA256, digest};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 #[derive(Debug, Clone, Default)]
 pub struct Guard {
     /// The hash of the token that has to be shown.
     token: Option<Arc<[u8]>>,
     probes_only: bool,
+    /// Set once the broker has joined its cluster. Clones share it.
+    settings: Arc<OnceLock<DynamicConfig>>,
 }
 
 impl Guard {
@@ -24,7 +27,18 @@ impl Guard {
         Self {
             token: token.map(hash),
             probes_only,
+            settings: Arc::default(),
         }
+    }
+
+    /// From here on, a login that is enabled dynamically closes this port too.
+    pub fn follow(&self, settings: &DynamicConfig) {
+        self.settings.get_or_init(|| settings.clone());
+    }
+
+    fn serves_only_probes(&self) -> bool {
+        let now = self.settings.get().map(DynamicConfig::snapshot);
+        self.probes_only || now.is_some_and(|now| now.config.admin.probes_only)
     }
 }
 
@@ -67,7 +81,7 @@ impl Guard {
             let why = "this port binds a non-loopback address: set admin.token_file to access routes other than the health \
                  probes\n";
             return self
-                .probes_only
+                .serves_only_probes()
                 .then(|| (StatusCode::FORBIDDEN, why).into_response());
         };
         if presented_token(headers, audience).is_some_and(|shown| hash(shown.trim()) == *token) {

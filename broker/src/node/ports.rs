@@ -24,6 +24,7 @@ use tracing::warn;
 pub(super) struct Ports {
     pub bound: Bound,
     pub admin: MountPoint,
+    pub admin_guard: Guard,
     pub operator: OperatorService,
     pub kafka: Vec<KafkaListener>,
     pub certificates: PortCertificates,
@@ -52,7 +53,8 @@ impl Ports {
         let mut reloader = CertificateReloader::default();
         let certificates = PortCertificates::open(config, &mut reloader)?;
         let of_broker = certificates.broker.as_ref();
-        let (admin_address, admin) = open_admin(config, of_broker, health, &stop, tasks).await?;
+        let (admin_address, admin, admin_guard) =
+            open_admin(config, of_broker, health, &stop, tasks).await?;
 
         let rpc = RpcListener::bind(config.rpc.addr).await;
         let rpc = rpc.map_err(|source| ServiceError::Port {
@@ -108,6 +110,7 @@ impl Ports {
         let ports = Self {
             bound,
             admin,
+            admin_guard,
             operator,
             kafka,
             certificates,
@@ -147,7 +150,7 @@ pub(super) async fn open_admin(
     health: &Health,
     stop: &watch::Sender<bool>,
     tasks: &mut TaskSupervisor,
-) -> Result<(SocketAddr, MountPoint), ServiceError> {
+) -> Result<(SocketAddr, MountPoint, Guard), ServiceError> {
     let address = config.admin.addr;
     let token = config.admin.token_file.as_deref().map(|path| {
         read_token(path).map_err(|source| ServiceError::File {
@@ -165,8 +168,9 @@ pub(super) async fn open_admin(
             address,
             source,
         })?;
-    let listener = listener.secured(guard, certificates.filter(|_| config.admin.tls).cloned());
-    let opened = (listener.address(), listener.mount_point());
+    let certificates = certificates.filter(|_| config.admin.tls).cloned();
+    let listener = listener.secured(guard.clone(), certificates);
+    let opened = (listener.address(), listener.mount_point(), guard);
     tasks.spawn_critical(
         "admin-listener",
         listener.serve(health.clone(), stopped(stop.subscribe())),

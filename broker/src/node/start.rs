@@ -59,6 +59,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let (member, keeper) = Box::pin(joining).await?;
     authentication::create_first_users(&member.config.first_users, &member.cluster).await?;
     Box::pin(super::jaas_users::apply(&member.config, &member.cluster)).await?;
+    ports.admin_guard.follow(&member.settings);
     load_sampler::start(&member, &mut tasks);
     let coordinators = coordinators::register(&member)?;
     let broker = broker_context(&member, &coordinators);
