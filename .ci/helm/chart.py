@@ -172,7 +172,7 @@ def check_secured(logd: pathlib.Path, pods: list[Pod], scratch: pathlib.Path) ->
         return [logd.with_name("logctl"), "--brokers", broker, "--tls", scratch / authority / "ca.crt", *login]
 
     with cluster(logd, pods, scratch / "secured"):
-        exported = tomllib.loads(run(*logctl("admin", "first-password", f"logd.{NAMESPACE}.svc:9092", "brokers"), "export"))
+        exported = tomllib.loads(run(*logctl("admin", "first-password", f"logd.{NAMESPACE}.svc:9092", "brokers"), "export", "--overrides-only"))
         assert exported["topics"] == [{"name": "invoices", "partitions": 3, "replication_factor": 3}], exported
         check_round_trip(*logctl("billing", "billing-password", "kafka-1.public.test:9094", "public"))
         assert "logd_ready 1" in get(pods[0], "/metrics", {"Authorization": f"Bearer {TOKEN}"})

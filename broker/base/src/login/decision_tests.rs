@@ -244,6 +244,7 @@ const ROWS: &[Row] = &[
     ("auth.mechanisms", "PLAIN", |c| offers_only(c, SaslMechanism::Plain)),
     ("auth.mechanisms", "OAUTHBEARER", |c| offers_only(c, SaslMechanism::OAuthBearer)),
     ("auth.mechanisms", "GSSAPI", |c| offers_only(c, SaslMechanism::Gssapi)),
+    ("auth.open_ports", "s3", |c| c.auth.open_ports == ["s3"]),
     ("auth.acls", "on", |c| c.auth.acls == Acls::On && console_policy(c).required),
     ("auth.allow_if_no_acl", "false", |c| !c.auth.policy.allow_if_no_acl),
     ("auth.session_ms", "60000", |c| c.listeners().all(|l| l.terms.session == Some(Duration::from_secs(60)))),
@@ -334,7 +335,12 @@ fn brokers() -> Vec<(String, BTreeMap<&'static str, &'static str>)> {
     for (name, sections) in FILES {
         for (mode, more) in [("on loopback", &[][..]), ("insecure", INSECURE)] {
             let settings = sections.iter().copied().chain([SERVICES, more]).flatten();
-            all.push((format!("{name}, {mode}"), settings.copied().collect()));
+            let mut settings: BTreeMap<_, _> = settings.copied().collect();
+            if !more.is_empty() && !settings.contains_key("tls.ca_file") {
+                // Otherwise a login would close that port.
+                settings.insert("rpc.tls", "off");
+            }
+            all.push((format!("{name}, {mode}"), settings));
         }
     }
     all
