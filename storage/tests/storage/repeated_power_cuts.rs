@@ -91,11 +91,7 @@ fn a_half_recycled_file_with_a_torn_group_is_accepted() {
     let (mut files, former) = recycled();
     let new = files.remove(&wal_path(2)).unwrap();
     // A file is recorded as the active one only once it is recycled completely.
-    let active = Path::new(ROOT).join("wal-active");
-    files.insert(
-        active.clone(),
-        with_torn_group(1).contents(&active).unwrap(),
-    );
+    files.remove(&Path::new(ROOT).join("wal-active")).unwrap();
     let with_new_header = [&new[..BLOCK_BYTES], &former[BLOCK_BYTES..]].concat();
     for (number, contents) in [(2, former), (1, with_new_header)] {
         let mut files = files.clone();

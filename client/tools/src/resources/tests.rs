@@ -98,7 +98,7 @@ fn each_invalid_entry_is_reported_with_its_line() {
         (acls[2].as_str(), "IP address"),
         ("[[quotas]]\nproduce = 1", "needs user"),
         ("[[quotas]]\nuser = 'a'", "no limit"),
-        ("[[quotas]]\nuser = 'a'\nproduce = '1GB'", "10MiB"),
+        ("[[quotas]]\nuser = 'a'\nproduce = '1G'", "10MiB"),
         ("[[quotas]]\nuser = 'a'\nmutation_rate = nan", "above zero"),
         ("[[quotas]]\nip = '::1'\nproduce = 1", "only to ip"),
     ];

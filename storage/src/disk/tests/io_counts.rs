@@ -47,9 +47,13 @@ fn many_logs_are_written_in_long_runs_and_synced_together() {
             fs.counts().file_system_syncs,
         )
     };
-    assert_eq!(syncs(), (0, 0));
+    assert_eq!(syncs(), (1, 0), "the record of the active WAL file");
     disk.checkpoint().unwrap();
-    assert_eq!(syncs(), (1, 1), "the checkpoint's file, and all others");
+    assert_eq!(
+        syncs(),
+        (2, 1),
+        "also the checkpoint's file, and all others"
+    );
     let writes = fs.counts().buffered_writes - before.buffered_writes;
     assert!(writes * 100 < BATCHES * 15, "{writes} writes");
     drop(disk);
