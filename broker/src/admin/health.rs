@@ -1,6 +1,5 @@
 //! The phase of the node, from starting to stopped. Only `node` writes it; probes read it.
 
-use super::stop_intent::StopIntent;
 use crate::cluster::StartStatus;
 use parking_lot::Mutex;
 use std::fmt;
@@ -53,7 +52,6 @@ pub struct Health {
     phase: Arc<Mutex<Phase>>,
     lagging_partitions: Arc<Mutex<Option<usize>>>,
     start_status: StartStatus,
-    stop_intent: StopIntent,
     born: Instant,
 }
 
@@ -63,7 +61,6 @@ impl Default for Health {
             phase: Arc::new(Mutex::new(Phase::Starting)),
             lagging_partitions: Arc::default(),
             start_status: StartStatus::default(),
-            stop_intent: StopIntent::default(),
             born: Instant::now(),
         }
     }
@@ -89,10 +86,6 @@ impl Health {
 
     pub fn start_status(&self) -> &StartStatus {
         &self.start_status
-    }
-
-    pub(super) fn stop_intent(&self) -> &StopIntent {
-        &self.stop_intent
     }
 
     pub fn uptime(&self) -> Duration {

@@ -111,7 +111,12 @@ fn router(health: Health, guard: Guard, mount_point: MountPoint) -> Router {
         .route("/livez", get(|| async { "alive\n" }))
         .route("/startupz", get(started))
         .route("/readyz", get(ready))
-        .route("/stopz", get(stop_intent::read).put(stop_intent::write))
+        .route(
+            "/stopz",
+            get(stop_intent::read)
+                .put(stop_intent::write)
+                .with_state(stop_intent::StopIntent::default()),
+        )
         .merge(guarded)
         .fallback(mounted)
         .with_state(health)

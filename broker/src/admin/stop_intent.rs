@@ -4,7 +4,6 @@
 //! Invariant: a stop that an operator has forced stays forced.
 //! Not here: what the intents mean, and when a pod may stop (docs/internals/rollouts.md).
 
-use super::Health;
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -60,16 +59,16 @@ impl StopIntent {
     }
 }
 
-fn line(health: &Health) -> String {
-    format!("{}\n", health.stop_intent().word())
+fn line(intent: &StopIntent) -> String {
+    format!("{}\n", intent.word())
 }
 
-pub(super) async fn read(State(health): State<Health>) -> String {
-    line(&health)
+pub(super) async fn read(State(intent): State<StopIntent>) -> String {
+    line(&intent)
 }
 
 pub(super) async fn write(
-    State(health): State<Health>,
+    State(intent): State<StopIntent>,
     Extension(client): Extension<Client>,
     body: String,
 ) -> Result<String, (StatusCode, String)> {
@@ -77,8 +76,8 @@ pub(super) async fn write(
         let why = "the intent can be set only on loopback\n".to_owned();
         return Err((StatusCode::FORBIDDEN, why));
     }
-    health.stop_intent().set(&body)?;
-    Ok(line(&health))
+    intent.set(&body)?;
+    Ok(line(&intent))
 }
 
 #[cfg(test)]
@@ -87,7 +86,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_this_machine_sets_the_intent_and_a_forced_stop_stays_forced() {
-        let health = Health::default();
+        let stated = StopIntent::default();
         for (from, body, refusal, intent) in [
             ("10.0.0.6:1", "asked", Some(403), NONE),
             ("127.0.0.1:1", "soon", Some(400), NONE),
@@ -101,9 +100,9 @@ mod tests {
                 encrypted: false,
                 certificate: None,
             };
-            let written = write(State(health.clone()), Extension(client), body.into()).await;
+            let written = write(State(stated.clone()), Extension(client), body.into()).await;
             let status = written.err().map(|(status, _)| status.as_u16());
-            assert_eq!((status, health.stop_intent().word()), (refusal, intent));
+            assert_eq!((status, stated.word()), (refusal, intent));
         }
     }
 }

@@ -228,7 +228,6 @@ const KNOWN_CYCLES: &[(&str, usize)] = &[
     ("client/cli/src/discovery", 2),
     ("client/cli/src/doctor", 2),
     ("client/core/src/producer", 3),
-    ("client/records/src/consume", 5),
     ("client/records/src/produce", 2),
     ("proto/codec/src/record_batch", 3),
     ("proto/codec/src/api", 2),

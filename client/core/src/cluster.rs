@@ -6,6 +6,7 @@
 //!
 //! Not here: what requests mean to producers and consumers.
 
+mod broker;
 mod inquiry;
 mod views;
 
@@ -27,7 +28,9 @@ use logd_proto::messages::{
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
 use tokio::time::Instant;
 
-use self::inquiry::{Inquiry, LateRequest};
+pub use self::broker::BrokerInfo;
+use self::broker::{broker_info, join_host_port};
+use self::inquiry::{Brokers, Inquiry, LateRequest};
 use self::views::View;
 use crate::connection::{Connection, Settings};
 use crate::error::{MetadataError, RequestError};
@@ -150,15 +153,6 @@ impl TopicInfo {
             }),
         }
     }
-}
-
-/// One broker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BrokerInfo {
-    /// The broker id.
-    pub id: i32,
-    /// The advertised `host:port`.
-    pub addr: String,
 }
 
 /// How long a broker may take to connect before another is tried as well.
@@ -681,6 +675,41 @@ impl Cluster {
     }
 }
 
+impl Brokers for Cluster {
+    fn age(&self) -> Duration {
+        self.created.elapsed()
+    }
+
+    fn known_addrs(&self) -> Vec<String> {
+        self.addrs()
+    }
+
+    fn is_slow(&self, addr: &str) -> bool {
+        self.lock().is_slow(addr)
+    }
+
+    fn request_metadata(
+        &self,
+        addr: &str,
+        request: Arc<MetadataRequest>,
+    ) -> BoxFuture<'static, Option<MetadataResponse>> {
+        let (slot, settings) = (self.slot(addr, Purpose::General), self.settings.clone());
+        let addr = addr.to_owned();
+        Box::pin(async move {
+            let connection = dial(&slot, &addr, &settings).await.ok()?;
+            let call = connection.call(&*request, cap::NEWEST, settings.request_timeout);
+            call.await.ok()
+        })
+    }
+
+    fn keep_late(&self, addr: String, request: LateRequest) {
+        let late = &mut self.lock().late;
+        late.retain(|_, request| request.is_pending());
+        // The older request ends first, and so lets the broker be asked again.
+        late.entry(addr).or_insert(request);
+    }
+}
+
 /// The slot's connection, which is opened if need be.
 async fn dial(
     slot: &Slot,
@@ -833,22 +862,6 @@ fn topic_message(topic: &TopicInfo) -> MetadataResponseTopic {
         is_internal: topic.internal,
         partitions: partitions.collect(),
     })
-}
-
-fn broker_info(broker: &MetadataResponseBroker) -> BrokerInfo {
-    BrokerInfo {
-        id: broker.node_id,
-        addr: join_host_port(&broker.host, broker.port),
-    }
-}
-
-/// Joins the host and port of a response. Kafka's responses carry IPv6 hosts without brackets.
-fn join_host_port(host: &str, port: i32) -> String {
-    if host.contains(':') && !host.starts_with('[') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use super::manager::LeadershipManager;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
+use logd_replication::raft::lead_after;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
@@ -39,7 +40,7 @@ impl LeadershipManager {
             && claim.term > replica.raft().role().term
             && replica.raft().is_alone();
         if is_behind {
-            let elected = tokio::time::timeout(TIMEOUT, replica.raft().lead_after(claim.term));
+            let elected = tokio::time::timeout(TIMEOUT, lead_after(replica.raft(), claim.term));
             if !matches!(elected.await, Ok(Ok(()))) {
                 warn!(
                     topic = replica.topic(),

@@ -73,6 +73,17 @@ async fn elsewhere(role: &RoleCell, me: DiskId, term: u64) {
     }
 }
 
+/// Elects the only voter of a group again, in a term after `term`.
+///
+/// # Errors
+/// If the group's core has ended.
+pub async fn lead_after<A: Apply>(group: &Group<A>, term: u64) -> Result<(), ProposeError> {
+    group
+        .step_down(group.role().term, term, group.replica)
+        .await;
+    group.raft.trigger().elect(false).await.map_err(stopped)
+}
+
 impl<A: Apply> Group<A> {
     pub fn outlook(&self) -> Outlook {
         let role = self.role();
@@ -202,7 +213,7 @@ impl<A: Apply> Group<A> {
         self.role.hands_over(before.term, self.replica, to);
         let (role, raft) = (self.role.clone(), self.raft.clone());
         let (me, term) = (self.replica, before.term);
-        let step_down = self.step_down(term, to);
+        let step_down = self.step_down(term, term + 1, to);
         let handed = tokio::spawn(async move {
             let moved = async {
                 raft.trigger().transfer_leader(to).await.map_err(stopped)?;
@@ -227,26 +238,12 @@ impl<A: Apply> Group<A> {
     pub fn resign(&self, successor: DiskId) {
         let term = self.role().term;
         self.role.resign(term);
-        tokio::spawn(self.step_down(term, successor));
+        tokio::spawn(self.step_down(term, term + 1, successor));
     }
 
-    /// Elects the only voter of a group again, in a term after `term`.
-    ///
-    /// # Errors
-    /// If the group's core has ended.
-    pub async fn lead_after(&self, term: u64) -> Result<(), ProposeError> {
-        self.vote_in(self.role().term, term, self.replica).await;
-        self.raft.trigger().elect(false).await.map_err(stopped)
-    }
-
-    /// Ends the leadership of `term` by a vote in the next one, as if `successor` had asked for it. The takeover task then
+    /// Ends the leadership of `term` by a vote in `later_term`, as if `successor` had asked for it. The takeover task then
     /// finds a group without a leader.
-    fn step_down(&self, term: u64, successor: DiskId) -> impl Future<Output = ()> + use<A> {
-        self.vote_in(term, term + 1, successor)
-    }
-
-    /// Leaves `term` by voting for `successor` in `later_term`.
-    fn vote_in(
+    fn step_down(
         &self,
         term: u64,
         later_term: u64,

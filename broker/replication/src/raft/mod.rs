@@ -67,7 +67,7 @@ pub use force::{ForceError, electorates, force_alone, force_alone_saying, replac
 pub use group::{Group, GroupSpec, Links, OpenError};
 pub use lane::Lane;
 pub(crate) use leader_view::LeaderView;
-pub use leadership::Outlook;
+pub use leadership::{Outlook, lead_after};
 #[cfg(feature = "mutants")]
 pub use mutants::TieredMutant;
 pub use parcels::together_bytes_max;

@@ -8,12 +8,12 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use logd_proto::messages::{MetadataRequest, MetadataResponse};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
 use super::views::View;
-use super::{Cluster, Purpose, cap, dial};
 
 /// Further brokers get twice the time that the first took, within these bounds. They may need a new connection.
 const WAIT_MIN: Duration = Duration::from_millis(500);
@@ -47,10 +47,25 @@ impl Drop for LateRequest {
     }
 }
 
+/// What an inquiry needs of the client's connections.
+pub(super) trait Brokers: Sync {
+    /// How long the client has existed.
+    fn age(&self) -> Duration;
+    fn known_addrs(&self) -> Vec<String>;
+    /// Whether the broker still owes a response that somebody has stopped waiting for.
+    fn is_slow(&self, addr: &str) -> bool;
+    fn request_metadata(
+        &self,
+        addr: &str,
+        request: Arc<MetadataRequest>,
+    ) -> BoxFuture<'static, Option<MetadataResponse>>;
+    fn keep_late(&self, addr: String, request: LateRequest);
+}
+
 pub(super) struct Inquiry<'a> {
     /// Never empty. All are of the first one's cluster.
     pub views: Vec<View>,
-    cluster: &'a Cluster,
+    cluster: &'a dyn Brokers,
     request: Arc<MetadataRequest>,
     wait: Duration,
     last_sent: Instant,
@@ -62,7 +77,7 @@ pub(super) struct Inquiry<'a> {
 impl<'a> Inquiry<'a> {
     /// `first` is the response to `request`, and took `elapsed`.
     pub fn new(
-        cluster: &'a Cluster,
+        cluster: &'a dyn Brokers,
         mut request: MetadataRequest,
         first: View,
         elapsed: Duration,
@@ -135,31 +150,25 @@ impl<'a> Inquiry<'a> {
         let mut addrs = Vec::from_iter(self.views[0].brokers().map(|broker| broker.addr));
         addrs.retain(|addr| !self.asked.contains(addr));
         addrs.sort();
-        let turn = (self.cluster.created.elapsed().as_secs() / TURN.as_secs()) as usize;
+        let turn = (self.cluster.age().as_secs() / TURN.as_secs()) as usize;
         let start = turn.checked_rem(addrs.len()).unwrap_or(0);
         addrs.rotate_left(start);
         let listed = self.views[1..].iter().flat_map(View::brokers);
         addrs.extend(listed.map(|broker| broker.addr));
-        addrs.extend(self.cluster.addrs());
-        let (state, mut seen) = (self.cluster.lock(), self.asked.clone());
-        addrs.retain(|addr| seen.insert(addr.clone()) && (includes_slow || !state.is_slow(addr)));
+        addrs.extend(self.cluster.known_addrs());
+        let mut seen = self.asked.clone();
+        addrs.retain(|addr| {
+            seen.insert(addr.clone()) && (includes_slow || !self.cluster.is_slow(addr))
+        });
         addrs
     }
 
     fn send(&mut self, addr: String) {
-        let slot = self.cluster.slot(&addr, Purpose::General);
-        let (settings, request) = (self.cluster.settings.clone(), Arc::clone(&self.request));
+        let response = self
+            .cluster
+            .request_metadata(&addr, Arc::clone(&self.request));
         let to = addr.clone();
-        let task = self.tasks.spawn(async move {
-            let response = match dial(&slot, &to, &settings).await {
-                Ok(connection) => {
-                    let call = connection.call(&*request, cap::NEWEST, settings.request_timeout);
-                    call.await.ok()
-                }
-                Err(_) => None,
-            };
-            (to, response)
-        });
+        let task = self.tasks.spawn(async move { (to, response.await) });
         self.last_sent = Instant::now();
         self.asked.insert(addr.clone());
         self.pending.insert(addr, task);
@@ -183,11 +192,8 @@ impl<'a> Inquiry<'a> {
 impl Drop for Inquiry<'_> {
     fn drop(&mut self) {
         self.tasks.detach_all();
-        let late = &mut self.cluster.lock().late;
-        late.retain(|_, request| request.is_pending());
         for (addr, task) in self.pending.drain() {
-            // The older request ends first, and so lets the broker be asked again.
-            late.entry(addr).or_insert(LateRequest(task));
+            self.cluster.keep_late(addr, LateRequest(task));
         }
     }
 }

@@ -12,7 +12,7 @@ use logd_proto::ErrorCode;
 use logd_proto::messages::MetadataResponse;
 use logd_proto::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 
-use super::{BrokerInfo, broker_info};
+use super::broker::{BrokerInfo, broker_info};
 
 /// One broker's response.
 #[derive(Debug)]

@@ -161,7 +161,15 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
             false => context.timeout(),
         },
     };
-    let mut source = Source::open(&client, &partitions, &options, counting).await?;
+    let mut source = Source::open(
+        &client,
+        &partitions,
+        &options.topics,
+        options.group.as_deref(),
+        options.offset,
+        counting,
+    )
+    .await?;
     let mut reading = Reading::new(&client, look, out);
     // A group commits its position, so it would never get a skipped record.
     reading.times.from = options.offset.time().filter(|_| options.group.is_none());

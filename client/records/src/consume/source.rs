@@ -13,7 +13,6 @@ use logd_client_core::{
     Admin, Client, ConsumedRecord, Consumer, GroupConsumer, OffsetAt, StartAt, TopicInfo,
 };
 
-use super::Options;
 use super::last::{Counting, starts_of_last};
 use super::offset::Begin;
 
@@ -39,19 +38,21 @@ impl Source {
     pub async fn open(
         client: &Client,
         partitions: &[Key],
-        options: &Options,
+        topics: &[String],
+        group: Option<&str>,
+        offset: Begin,
         counting: Counting,
     ) -> Result<Source, Failure> {
-        let Some(group) = &options.group else {
-            return alone(client, partitions, options.offset, counting).await;
+        let Some(group) = group else {
+            return alone(client, partitions, offset, counting).await;
         };
-        let Some(start) = options.offset.of_group() else {
+        let Some(start) = offset.of_group() else {
             let failure = Failure::usage("with --group, --offset must be start, end or a time");
             return Err(failure.hint("omit --group to read from an offset"));
         };
         let mut member = client
             .group_consumer(group)
-            .subscribe(&options.topics)
+            .subscribe(topics)
             .start_at(start)
             .auto_commit(COMMIT_INTERVAL);
         if counting.committed {

@@ -9,7 +9,6 @@ use logd_client_core::raw::partition_of;
 use logd_client_core::{KeyHash, TopicInfo, TopicSetting};
 use logd_client_tools::inspect::{partitioners, times};
 
-use super::Options;
 use super::json::DumpLine;
 use super::outcome::{Origin, stop_at};
 
@@ -63,14 +62,21 @@ pub(super) struct DumpCheck<'a> {
 }
 
 impl<'a> DumpCheck<'a> {
-    pub fn new(target: &'a TopicInfo, settings: &[TopicSetting], options: &Options) -> Self {
+    /// `is_placed` if an option says where keys go.
+    pub fn new(
+        target: &'a TopicInfo,
+        settings: &[TopicSetting],
+        accepts_expired: bool,
+        ignored_fields: &[IgnoredField],
+        is_placed: bool,
+    ) -> Self {
         DumpCheck {
             target,
-            timestamps: Timestamps::of(settings, options.accept_expired),
-            merges_topics: options.ignored_fields.contains(&IgnoredField::Topic),
+            timestamps: Timestamps::of(settings, accepts_expired),
+            merges_topics: ignored_fields.contains(&IgnoredField::Topic),
             keys_must_stay: partitioners::is_compacted(settings)
                 && target.partitions.len() > 1
-                && !options.is_placed(),
+                && !is_placed,
             source: None,
             partitions_named: 0,
         }
