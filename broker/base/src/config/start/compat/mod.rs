@@ -56,7 +56,7 @@ pub(super) fn translate(
     oauth::translate(&mut t, &with_tokens);
     kerberos::translate(&mut t, &with_kerberos);
     listeners::set(&mut t, &listeners, tables, rpc.is_exposed);
-    quorum::warn_if_open(&mut t, &rpc);
+    quorum::check_if_open(&mut t, &rpc);
     general::translate(&mut t);
     limits::fit(&mut t);
     doubtful.refuse_effective(&mut t);

@@ -154,11 +154,21 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &Listeners) -> RpcPla
     }
 }
 
-/// Kafka's plaintext listeners between nodes are open too, but they do not serve every operator command.
-pub(super) fn warn_if_open(t: &mut Translator<'_>, plan: &RpcPlan) {
+/// Kafka's plaintext listeners between nodes admit everybody too, unless an authorizer applies ACLs to them.
+pub(super) fn check_if_open(t: &mut Translator<'_>, plan: &RpcPlan) {
     let is_chosen =
         t.native.has("rpc.tls") || t.native.has("tls.ca_file") || has_own_access_rules(t);
-    if plan.is_exposed && t.result.restricts_access && !is_chosen {
+    if !plan.is_exposed || !t.result.restricts_access || is_chosen {
+        return;
+    }
+    let authorizer = t.properties.get("authorizer.class.name");
+    if let Some(class) = authorizer.filter(|_| !t.native.has("auth.acls")) {
+        t.refuse(
+            &class,
+            "ACLs do not apply to logd's inter-broker port, and it would be plaintext, so anyone who can reach it could \
+             replace passwords. Use SSL between the nodes, set tls.ca_file, or open the port with LOGD_RPC__TLS=off",
+        );
+    } else {
         t.result.warnings.push(
             "the inter-broker listener is plaintext, as Kafka's was: anyone who can reach it bypasses logins and ACLs. \
              Restrict its network, or use SSL between the nodes"

@@ -171,8 +171,8 @@ fn the_images_open_ports_do_not_survive_a_restricted_configuration() {
     let local = "KAFKA_LISTENERS=IN://127.0.0.1:9092,OUT_SIDE://:9094,CONTROLLER://:9093";
     let config = in_image(&[ALONE, local], &[]).unwrap();
     assert!(config.rpc.addr.ip().is_loopback());
-    let warnings = in_image(&[authorizer], &[]).unwrap().warnings;
-    assert!(warnings.iter().any(|w| w.contains("bypasses logins")));
+    refused(in_image(&[authorizer], &[]), "LOGD_RPC__TLS=off");
+    in_image(&[authorizer, "LOGD_RPC__TLS=off"], &[]).unwrap();
 }
 
 #[test]
