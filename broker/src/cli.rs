@@ -5,6 +5,7 @@ mod documented;
 pub mod file_modes;
 pub mod healthcheck;
 
+use crate::cluster::{DataDir, StaleCopy};
 use crate::config::live::{Applies, ConfigSnapshot, SETTINGS};
 use crate::config::start::{
     Config, LoadedConfig, Mistakes, Origin, Overrides, is_kafka_variable, load_with_errors,
@@ -325,6 +326,9 @@ pub fn check(flags: &Flags) -> anyhow::Result<String> {
             false => config.warnings.push(setting.message),
         }
     }
+    // An unreadable directory has had its warning.
+    let refused = StaleCopy::read(&DataDir::local(&config.node.data_dir));
+    wrong.extend(refused.ok().flatten().map(|copy| copy.to_string()));
     all_right(wrong)?;
     let origins = flags.load()?.origins;
     crate::node::load_resources(&config).context(UNUSABLE)?;

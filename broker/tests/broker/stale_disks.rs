@@ -73,6 +73,7 @@ async fn an_operator_can_accept_an_older_copy() {
 
     brokers[1].data = older;
     brokers[1].refused_start();
+    assert!(!brokers[1].config_check().status.success());
     assert_eq!(brokers[1].accept_stale_disk(false).status.code(), Some(2));
     brokers[1].refused_start();
     assert!(brokers[1].accept_stale_disk(true).status.success());
