@@ -78,7 +78,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: logd
-          image: logd:0.1.5
+          image: logd:0.1.6
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }

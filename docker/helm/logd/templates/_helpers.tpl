@@ -23,6 +23,11 @@
 {{- if regexMatch "^v?0\\.1\\.[0-4]($|[^0-9])" (.Values.image.version | default .Values.image.tag | default "") }}true{{ end -}}
 {{- end -}}
 
+{{/* Not empty if the image's logctl cannot hold a terminating pod. */}}
+{{- define "logd.lacksPreStop" -}}
+{{- if regexMatch "^v?0\\.1\\.[0-5]($|[^0-9])" (.Values.image.version | default .Values.image.tag | default "") }}true{{ end -}}
+{{- end -}}
+
 {{/* Not empty if the hooks run. Values that `helm upgrade --reuse-values` takes from an earlier release lack their keys. */}}
 {{- define "logd.hasHooks" -}}
 {{- if and (dig "enabled" true (.Values.hooks | default dict)) (not (include "logd.isOldImage" .)) }}true{{ end -}}

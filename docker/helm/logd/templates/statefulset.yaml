@@ -13,7 +13,7 @@ spec:
   replicas: {{ int .Values.replicas }}
   # A new cluster forms only when all its seeds are running. A rolling update then ignores pods that are down, so preStop guards it.
   podManagementPolicy: Parallel
-  {{- if include "logd.isOldImage" . }}
+  {{- if include "logd.lacksPreStop" . }}
   minReadySeconds: 30
   {{- end }}
   selector:
@@ -114,7 +114,7 @@ spec:
             {{- range .Values.externalListeners }}
             - { name: {{ quote .name }}, containerPort: {{ int .port }} }
             {{- end }}
-          {{- if not (include "logd.isOldImage" .) }}
+          {{- if not (include "logd.lacksPreStop" .) }}
           # A terminating pod keeps serving until every partition has a majority without it.
           lifecycle:
             preStop:
