@@ -332,7 +332,7 @@ declare_metrics! {
     REMOTE_INTERVAL_SECONDS: Gauge = "logd_remote_upload_interval_seconds";
     /// uploads, deletions and restores whose last attempt failed
     REMOTE_FAILING_TASKS: Gauge = "logd_remote_failing_tasks";
-    /// failing or overdue uploads of this broker; on the controller also losses and unfinished restores
+    /// failing or overdue uploads of this broker; on the controller also losses, unfinished restores, and 1 if topics are neither uploaded nor excluded
     REMOTE_BACKUP_PROBLEMS: Gauge = "logd_remote_backup_problems";
     /// on the controller: losses in the bucket or in a restore that no operator has acknowledged
     REMOTE_LOSSES: Gauge = "logd_remote_unacknowledged_losses";

@@ -291,7 +291,7 @@ pub const TABLE: &[Row] = &[
         Kind::Boolean,
         "false",
         FLAG,
-        "records are uploaded to remote.url, and also stay on the brokers",
+        "records are uploaded to remote.url, and also stay on the brokers; if neither the topic nor the cluster sets it, a topic that is not tiered makes the backup incomplete",
     ),
     row(
         SINGLE_COPY,
