@@ -78,7 +78,8 @@ async fn an_operator_can_accept_an_older_copy() {
     brokers[1].refused_start();
     assert!(brokers[1].accept_stale_disk(true).status.success());
     brokers[1].restart();
-    let all = Vec::from_iter(0..10);
+    produce_all(&[brokers[0].kafka], "single", 10..20);
+    let all = Vec::from_iter(0..20);
     assert_eq!(consume_all(&[brokers[0].kafka], "single"), all);
 }
 

@@ -78,9 +78,9 @@ async fn elsewhere(role: &RoleCell, me: DiskId, term: u64) {
 /// # Errors
 /// If the group's core has ended.
 pub async fn lead_after<A: Apply>(group: &Group<A>, term: u64) -> Result<(), ProposeError> {
-    group
-        .step_down(group.role().term, term, group.replica)
-        .await;
+    // A leader that votes for itself stays the leader of its old term, so the vote goes to an ID that is not a member.
+    let nobody = !group.replica;
+    group.step_down(group.role().term, term, nobody).await;
     group.raft.trigger().elect(false).await.map_err(stopped)
 }
 
