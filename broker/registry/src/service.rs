@@ -181,6 +181,7 @@ impl OptionalService for RegistryService {
             connections,
         );
         self.url = context.bound.schema_registry_url();
+        let listener = listener.suspended_by(context.broker.cluster.freshness.watch_stale());
         self.server = Some(listener.serve(Arc::new(site)));
         Ok(())
     }

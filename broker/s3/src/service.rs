@@ -133,6 +133,7 @@ impl OptionalService for S3Service {
         let site = site.map_err(|error| {
             ServiceError::Other(format!("the S3 endpoint cannot start its threads: {error}"))
         })?;
+        let listener = listener.suspended_by(context.broker.cluster.freshness.watch_stale());
         self.server = Some(listener.serve(Arc::new(site)));
         Ok(())
     }

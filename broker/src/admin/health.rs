@@ -3,8 +3,9 @@
 use crate::cluster::StartStatus;
 use parking_lot::Mutex;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
@@ -51,6 +52,7 @@ impl fmt::Display for Phase {
 pub struct Health {
     phase: Arc<Mutex<Phase>>,
     lagging_partitions: Arc<Mutex<Option<usize>>>,
+    has_stale_metadata: Arc<OnceLock<watch::Receiver<bool>>>,
     start_status: StartStatus,
     born: Instant,
 }
@@ -60,6 +62,7 @@ impl Default for Health {
         Self {
             phase: Arc::new(Mutex::new(Phase::Starting)),
             lagging_partitions: Arc::default(),
+            has_stale_metadata: Arc::default(),
             start_status: StartStatus::default(),
             born: Instant::now(),
         }
@@ -82,6 +85,17 @@ impl Health {
 
     pub fn set_lagging_partitions(&self, count: usize) {
         *self.lagging_partitions.lock() = Some(count);
+    }
+
+    pub fn watch_stale_metadata(&self, is_stale: watch::Receiver<bool>) {
+        self.has_stale_metadata.get_or_init(|| is_stale);
+    }
+
+    /// Whether the ports for clients are closed until the metadata is current again.
+    pub fn has_stale_metadata(&self) -> bool {
+        self.has_stale_metadata
+            .get()
+            .is_some_and(|is_stale| *is_stale.borrow())
     }
 
     pub fn start_status(&self) -> &StartStatus {

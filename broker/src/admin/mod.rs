@@ -146,6 +146,9 @@ async fn ready(State(health): State<Health>, RawQuery(query): RawQuery) -> Respo
     if health.phase() == Phase::Decommissioned {
         return probe(true, &health);
     }
+    if health.has_stale_metadata() {
+        return (StatusCode::SERVICE_UNAVAILABLE, "stale metadata\n").into_response();
+    }
     let is_ready = health.phase() == Phase::Ready;
     let mut parameters = query.iter().flat_map(|query| query.split('&'));
     let wants_isr = parameters.any(|parameter| parameter.split('=').next() == Some("in_sync"));

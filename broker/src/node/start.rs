@@ -103,6 +103,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     );
     tasks.spawn_critical("share-groups", coordinators.share.clone().run());
     ports.operator.set_serving_clients();
+    health.watch_stale_metadata(member.cluster.freshness.watch_stale());
     let mut server = SocketServer::new(limits).suspended_by(member.cluster.freshness.watch_stale());
     logd_kafka::server::serve(&mut server, ports.kafka, &listeners, api.clone())
         .map_err(ServiceError::from)?;

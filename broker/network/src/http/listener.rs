@@ -17,6 +17,7 @@ use tracing::debug;
 pub struct HttpListener {
     socket: TcpListener,
     address: SocketAddr,
+    suspended: watch::Receiver<bool>,
 }
 
 impl HttpListener {
@@ -25,7 +26,17 @@ impl HttpListener {
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
         let address = socket.local_addr()?;
-        Ok(Self { socket, address })
+        Ok(Self {
+            socket,
+            address,
+            suspended: watch::channel(false).1,
+        })
+    }
+
+    /// While `suspended` is true, connections end after their current request, and new ones at once.
+    #[must_use]
+    pub fn suspended_by(self, suspended: watch::Receiver<bool>) -> Self {
+        Self { suspended, ..self }
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -34,7 +45,12 @@ impl HttpListener {
 
     pub fn serve(self, site: Arc<dyn Site>) -> HttpServer {
         let (draining, mut task) = (watch::channel(false).0, JoinSet::new());
-        task.spawn(accept(self.socket, site, draining.subscribe()));
+        task.spawn(accept(
+            self.socket,
+            site,
+            draining.subscribe(),
+            self.suspended,
+        ));
         HttpServer { draining, task }
     }
 }
@@ -60,17 +76,33 @@ struct OpenConnection {
     activity: Arc<Activity>,
 }
 
-async fn accept(socket: TcpListener, site: Arc<dyn Site>, mut draining: watch::Receiver<bool>) {
+async fn accept(
+    socket: TcpListener,
+    site: Arc<dyn Site>,
+    mut draining: watch::Receiver<bool>,
+    mut suspended: watch::Receiver<bool>,
+) {
     let for_handshakes = site.clone();
     let mut arrivals = tls::accept(socket, site.name(), move |socket, peer| {
         handshake(socket, peer, for_handshakes.clone())
     });
     let (mut tasks, mut open) = (JoinSet::new(), Vec::new());
+    let mut closing = watch::Sender::new(false);
     loop {
         let (stream, address) = tokio::select! {
             Some(arrival) = arrivals.recv() => arrival,
             _ = draining.changed() => break,
+            Ok(()) = suspended.changed() => {
+                if *suspended.borrow_and_update() {
+                    std::mem::replace(&mut closing, watch::Sender::new(false)).send_replace(true);
+                }
+                continue;
+            }
         };
+        if *suspended.borrow() {
+            debug!(port = site.name(), peer = %address, "closing a connection: this broker's metadata is stale");
+            continue;
+        }
         while tasks.try_join_next().is_some() {}
         let client = Client {
             address,
@@ -86,12 +118,13 @@ async fn accept(socket: TcpListener, site: Arc<dyn Site>, mut draining: watch::R
             debug!(port = site.name(), peer = %address, "closing a connection: all others are busy");
             continue;
         }
-        let (activity, draining) = (Activity::new(), draining.clone());
+        let (activity, draining) = (Activity::new(), closing.subscribe());
         let serving = connection::serve(stream, handler, limits, activity.clone(), draining);
         let task = tasks.spawn(serving);
         open.push(OpenConnection { task, activity });
     }
     drop(arrivals);
+    closing.send_replace(true);
     while tasks.join_next().await.is_some() {}
 }
 
