@@ -176,7 +176,9 @@ async fn recover(config: &Config, accepted: bool) -> anyhow::Result<ExitCode> {
 fn accept_stale(config: &Config, is_accepted: bool) -> anyhow::Result<ExitCode> {
     let reason = accept_stale_disk(config, is_accepted)?;
     if is_accepted {
-        return say("done: the cluster accepts this data directory at the broker's next start\n");
+        return say(
+            "done: start the broker. If another broker knows of a still later start and refuses it, repeat this command\n",
+        );
     }
     eprintln!(
         "nothing was changed: {reason}. If it joins, records that the broker acknowledged after the copy was taken can \
