@@ -28,7 +28,7 @@ pub(crate) async fn refuse_takeover(
                 .await
                 .is_some_and(|broker| is_registered_as(&broker, holder)));
     let (node, address, start) = (holder.id, holder.rpc.clone(), holder.start);
-    is_running.then(|| match is_same_disk {
+    is_running.then_some(match is_same_disk {
         true => Refusal::DiskInUse {
             node,
             address,
