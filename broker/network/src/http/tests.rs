@@ -154,3 +154,32 @@ async fn a_client_that_stops_sending_or_reading_is_disconnected() {
     not_reading.write_all(request).await.unwrap();
     assert_eq!(abandoned.recv().await, Some(()));
 }
+
+#[tokio::test]
+async fn a_suspended_listener_closes_old_and_new_connections_and_then_resumes() {
+    let suspended = tokio::sync::watch::Sender::new(false);
+    let listener = HttpListener::bind(([127, 0, 0, 1], 0).into())
+        .await
+        .unwrap();
+    let address = listener.address();
+    let limits = SiteLimits {
+        connections: 2,
+        always_admits: false,
+        idle_timeout: NEVER,
+        stall: StallLimit {
+            timeout: NEVER,
+            min_bytes_per_second: 1,
+        },
+    };
+    let abandoned = mpsc::unbounded_channel().0;
+    let listener = listener.suspended_by(suspended.subscribe());
+    let _server = listener.serve(Arc::new(EchoSite { limits, abandoned }));
+    for _ in 0..2 {
+        let mut open = begin_request(address).await;
+        finish_request(&mut open).await;
+        suspended.send_replace(true);
+        assert!(is_closed(&mut open).await);
+        assert!(is_closed(&mut TcpStream::connect(address).await.unwrap()).await);
+        suspended.send_replace(false);
+    }
+}
