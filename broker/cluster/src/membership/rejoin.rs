@@ -102,7 +102,12 @@ pub(crate) async fn rejoin(
 /// Where others may be: the seeds first.
 fn addresses(spec: &BrokerSpec, membership: &MembershipFile) -> Vec<String> {
     let peers = membership.peers.values().map(|(_, rpc)| rpc);
-    let others = peers.chain(&membership.address);
+    // The copy of a single broker is a cluster of its own, and takes nothing from its original.
+    let own = membership
+        .address
+        .iter()
+        .filter(|_| !membership.peers.is_empty());
+    let others = peers.chain(own);
     let others = others.filter(|rpc| !spec.seeds.contains(rpc) && **rpc != spec.rpc_addr);
     spec.seeds.iter().chain(others).cloned().collect()
 }
