@@ -7,11 +7,11 @@ use tempfile::TempDir;
 
 /// What a volume snapshot takes of a running broker.
 fn snapshot(broker: &Broker) -> TempDir {
-    let copy = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().expect("a folder");
     broker.signal("STOP");
     let mut cp = Command::new("cp");
     cp.arg("-aT").args([broker.data.path(), copy.path()]);
-    assert!(cp.status().unwrap().success());
+    assert!(cp.status().expect("cp runs").success());
     broker.signal("CONT");
     copy
 }

@@ -21,7 +21,9 @@ fn hidden(page: &Page) -> String {
 /// The field that the page marks as wrong.
 fn invalid_field(page: &Page) -> &str {
     let marked = page.body.split_once("\" aria-invalid=\"true\"");
-    marked.map_or("", |(before, _)| before.rsplit('"').next().unwrap())
+    marked.map_or("", |(before, _)| {
+        before.rsplit('"').next().expect("a field")
+    })
 }
 
 impl Console {
@@ -40,7 +42,7 @@ impl Console {
     async fn with_group() -> Self {
         let console = Self::start(&[]).await;
         let topic = NewTopic::new("orders").partitions(2);
-        console.admin.create_topic(&topic).await.unwrap();
+        console.admin.create_topic(&topic).await.expect("a topic");
         let records = (0..600).map(|n| Record::value("x").partition(n % 2));
         console.produce("orders", records).await;
         console.commit(10).await;
@@ -50,10 +52,10 @@ impl Console {
     async fn produce(&self, topic: &str, records: impl Iterator<Item = Record>) {
         let (producer, mut deliveries) = (self.client.producer().build(), Vec::new());
         for record in records {
-            deliveries.push(producer.send(topic, record).await.unwrap());
+            deliveries.push(producer.send(topic, record).await.expect("a queued record"));
         }
         for delivery in deliveries {
-            delivery.await.unwrap();
+            delivery.await.expect("a stored record");
         }
     }
 
@@ -65,18 +67,18 @@ impl Console {
             metadata: String::new(),
         }];
         let committed = self.admin.set_group_offsets("billing", &offsets).await;
-        committed.unwrap();
+        committed.expect("a commit");
     }
 
     async fn committed(&self) -> Vec<i64> {
-        let offsets = self.admin.group_offsets("billing").await.unwrap();
+        let offsets = self.admin.group_offsets("billing").await.expect("offsets");
         offsets.iter().map(|at| at.offset).collect()
     }
 
     async fn end_offset(&self, topic: &str) -> i64 {
         let partition = [(topic.to_owned(), 0)];
         let found = self.admin.offsets(&partition, OffsetAt::End).await;
-        found.unwrap()[0].offset.unwrap()
+        found.expect("a response")[0].offset.expect("an offset")
     }
 
     /// The hidden fields and the plan of a preview.

@@ -207,7 +207,7 @@ async fn run(
         response.map_err(|refused| explain(refused, is_cluster, attempts > 1))
     };
     let response = Interruptible::new()
-        .run("restore", "logctl backup status", start)
+        .run("restore", "logctl backup status", Box::pin(start))
         .await?;
     let plan = RestorePlan {
         response,
