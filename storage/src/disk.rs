@@ -199,7 +199,7 @@ impl Disk {
         self.0.engine.identity
     }
 
-    /// The last start that was passed to [`Disk::publish_start`], in any run. Whoever knows a later one has it from
+    /// The last start that was passed to [`Disk::publish_start`], in any run. A peer that knows a later one has it from
     /// another copy of this directory.
     pub fn published_start(&self) -> u64 {
         self.0.stored_identity.lock().published_start

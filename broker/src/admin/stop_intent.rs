@@ -20,10 +20,10 @@ const INTENTS: [&str; 5] = ["asked", "held", "leaving", "together", FORCED];
 const REASON_CHARS_MAX: usize = 1000;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct StopIntent(Arc<Mutex<Stated>>);
+pub(super) struct StopIntent(Arc<Mutex<StopIntentState>>);
 
 #[derive(Debug, Default)]
-struct Stated {
+struct StopIntentState {
     intent: Option<&'static str>,
     reason: String,
 }

@@ -204,11 +204,11 @@ struct State {
 impl State {
     fn open_connection(&self, addr: &str) -> Option<Arc<Connection>> {
         let slot = self.connections.get(&(addr.to_owned(), Purpose::General))?;
-        // Whoever holds the lock is connecting: it is not open yet.
+        // A locked slot is still connecting.
         slot.try_lock().ok()?.open().cloned()
     }
 
-    /// Whether the broker still owes a response that somebody has stopped waiting for.
+    /// Whether a request to this broker is still in flight after its caller has timed out.
     fn is_slow(&self, addr: &str) -> bool {
         self.late.get(addr).is_some_and(LateRequest::is_pending)
             || self
@@ -340,7 +340,7 @@ impl Cluster {
         }
     }
 
-    /// A connection to whoever answers: the broker with the best view, another known one, or a bootstrap address.
+    /// A connection to the first that responds: the broker with the best view, another known one, or a bootstrap address.
     pub fn any_connection(&self) -> BoxFuture<'_, Result<Arc<Connection>, RequestError>> {
         Box::pin(async move {
             self.compare_brokers_if_due().await?;

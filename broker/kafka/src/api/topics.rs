@@ -99,7 +99,7 @@ async fn check_unreserved(
 }
 
 fn new_topic(services: &Services, topic: CreatableTopic) -> NewTopic {
-    // As in Kafka, the name decides, whoever creates the topic.
+    // As in Kafka, this depends on the name alone, and not on the client that creates the topic.
     let spec = services.readable_spec(&topic.name);
     // With the default of other topics, retention would delete the service's state.
     let needed = spec.map(|spec| spec.new_topic(&services.settings.snapshot().config).config);

@@ -52,7 +52,7 @@ pub(super) trait Brokers: Sync {
     /// How long the client has existed.
     fn age(&self) -> Duration;
     fn known_addrs(&self) -> Vec<String>;
-    /// Whether the broker still owes a response that somebody has stopped waiting for.
+    /// Whether a request to this broker is still in flight after its caller has timed out.
     fn is_slow(&self, addr: &str) -> bool;
     fn request_metadata(
         &self,
