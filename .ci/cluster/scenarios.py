@@ -1,6 +1,6 @@
 """Bad days for a cluster, one function each, and the command line that runs them.
 
-Usage: scenarios.py --logd BINARY [--brokers 1|2|3] (--list | --only NAME | --all)
+Usage: scenarios.py --logd BINARY [--brokers 1|2|3] (--list | --only NAME | --all | --specific)
 
 A scenario gets a `Day` whose workload is warm; it does its fault, heals what `Day.heal` cannot know of, and returns.
 Each prints one line: the longest gaps between acknowledgements, how sends ended, the anomalies.
@@ -405,6 +405,7 @@ def arguments():
     what.add_argument("--list", action="store_true", help="name the scenarios")
     what.add_argument("--only", action="append", metavar="NAME", help="this scenario; may be repeated")
     what.add_argument("--all", action="store_true")
+    what.add_argument("--specific", action="store_true", help="the scenarios that run on no other number of brokers")
     parser.add_argument("--logd", help="the broker's binary; logctl is beside it")
     parser.add_argument("--brokers", type=int, default=3, choices=(1, 2, 3), help="2 adds a witness, and lets partitions continue on one replica")
     parser.add_argument("--place", default="loopback", choices=("loopback", "netns"), help="where brokers live unless a scenario needs namespaces")
@@ -430,7 +431,8 @@ def main():
     if options.list:
         print("\n".join(f"{name:34} {s.fault.__doc__} [brokers: {', '.join(map(str, s.brokers))}]" for name, s in CATALOGUE.items()))
         return
-    chosen = options.shard.of(fitting if options.all else options.only)
+    specific = [name for name in fitting if len(CATALOGUE[name].brokers) == 1]
+    chosen = options.shard.of(fitting if options.all else specific if options.specific else options.only)
     wrong = [name for name in chosen if name not in fitting]
     if wrong:
         sys.exit(f"not a scenario for {options.brokers} brokers: {', '.join(wrong)}; see --list")

@@ -224,7 +224,7 @@ OTHERS = [a_double_click_has_one_effect, going_back_to_a_form_submits_it_anew, i
 
 def main() -> None:
     command_line = parser(__doc__)
-    command_line.add_argument("--core", action="store_true", help="run only the tests of the merge set")
+    command_line.add_argument("--core", action="store_true", help="run only the tests of `.ci/run all`")
     command_line.add_argument("--screenshots", type=pathlib.Path, help="save each rejected form there, in light, in dark and on a phone")
     options, report = parse(command_line), Report()
     with Deployment(options, secured=True, services=True) as cluster, chromium() as browser:

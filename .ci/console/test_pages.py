@@ -627,7 +627,7 @@ CORE = [every_page_is_accessible_and_has_a_command, anonymous_visitors_get_only_
 def main():
     command_line = parser(__doc__)
     scope = command_line.add_mutually_exclusive_group()
-    scope.add_argument("--core", action="store_true", help="run only the tests of the merge set")
+    scope.add_argument("--core", action="store_true", help="run only the tests of `.ci/run all`")
     scope.add_argument("--open", action="store_true", help="use a cluster without authentication instead of a secured one")
     command_line.add_argument("--screenshots", type=pathlib.Path, help="save each page there, in light, in dark and on a phone")
     options, report = parse(command_line), Report()

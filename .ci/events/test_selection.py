@@ -1,4 +1,4 @@
-"""The merge set's part of the comparison, on logd alone: cells that have no race and no failure on Kafka. Pauses are not judged."""
+"""The merge run's part of the comparison, on logd alone: cells that have no race and no failure on Kafka. Pauses are not judged."""
 
 import dataclasses
 

@@ -21,8 +21,8 @@ from dataclasses import asdict, dataclass, field
 
 # Cargo never deletes the builds of earlier versions and features. A merge run needs a quarter of this.
 TARGET_BYTES_MAX = 40 * 10**9
-# Longer than a merge run.
-LOCK_TIMEOUT_SECONDS = 2 * 3600
+# Longer than a run of `all`.
+LOCK_TIMEOUT_SECONDS = 3 * 3600
 UNSYNCHRONIZED = ("target", ".git")
 
 
@@ -101,8 +101,8 @@ def boot_id() -> str:
 
 
 class BuildTree:
-    def __init__(self, checkout: pathlib.Path, name: str) -> None:
-        self.checkout, self.home = checkout, cache_directory() / "trees" / name
+    def __init__(self, checkout: pathlib.Path) -> None:
+        self.checkout, self.home = checkout, cache_directory() / "trees/default"
         self.root = self.home / "logd"
         self.target, self.state = self.root / "target", self.home / "state.json"
         if self.home.is_relative_to(checkout) or checkout.is_relative_to(self.home):
@@ -130,9 +130,9 @@ class BuildTree:
             yield
 
     @contextlib.contextmanager
-    def synchronized(self, generation: str = "") -> Iterator[None]:
-        """Makes the locked tree equal to the checkout. The builds of another `generation` are discarded."""
-        key, state = self.toolchain_key() + generation, self.load_state()
+    def synchronized(self) -> Iterator[None]:
+        """Makes the locked tree equal to the checkout."""
+        key, state = self.toolchain_key(), self.load_state()
         self.copy_files(state.sources)
         self.discard_untrusted_builds(key, state)
         sources = {name: (self.root / name).lstat().st_mtime_ns for name in self.files}
@@ -190,7 +190,7 @@ class BuildTree:
         (self.home / "lock").touch()
         now = (self.home / "lock").stat().st_mtime_ns  # the file system's clock, which Cargo compares
         reasons = {
-            "it is not known to be from this toolchain, Cargo configuration and candidate": state.key != key,
+            "it is not known to be from this toolchain and Cargo configuration": state.key != key,
             "the machine stopped during a run": state.boot not in (None, boot_id()),
             "the clock has gone back": any(modified > now for name, (_, modified) in outputs.items() if "/.fingerprint/" in name),
             f"it exceeds {TARGET_BYTES_MAX // 10**9} GB": sum(size for size, _ in outputs.values()) > TARGET_BYTES_MAX,
@@ -253,7 +253,7 @@ class BuildTree:
             else:
                 remove(self.checkout / name)
 
-    def environment(self, commit: str | None = None) -> dict[str, str]:
+    def environment(self) -> dict[str, str]:
         inherited = environment_without_git()
         if inherited.get("LOGD_CI_CACHE"):
             inherited["LOGD_CI_CACHE"] = str(cache_directory())
@@ -261,7 +261,7 @@ class BuildTree:
             "CARGO_TARGET_DIR": str(self.target),
             "OLD_BUILDS": os.path.abspath(inherited.get("OLD_BUILDS") or self.checkout.parent / "shared/compat/bin"),
             "PWD": str(self.root),
-            "SOURCE_COMMIT": commit or inherited.get("SOURCE_COMMIT") or self.commit,
+            "SOURCE_COMMIT": inherited.get("SOURCE_COMMIT") or self.commit,
         }
 
     def with_checkout_paths(self, output: bytes) -> bytes:

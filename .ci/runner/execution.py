@@ -1,7 +1,6 @@
 """Runs stages in the build tree, several at a time, and reports their results."""
 
 import contextlib
-import math
 import os
 import pathlib
 import re
@@ -11,21 +10,22 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import IO
 
 from runner.build_tree import BuildTree, write_file
 from runner.output import OutputRelay
-from runner.schedule import next_stage, that_fit, with_prerequisites
-from runner.stages import PROGRAM_BUILDS, Load, Stage
+from runner.schedule import next_stage, with_prerequisites
+from runner.stages import ONLY_BY_NAME, PROGRAM_BUILDS, Load, Stage
 
 # A hung merge run must name its stage before the CI host kills it.
 MERGE_LIMIT_SECONDS = 85 * 60
-# For one part of `all`. A compiler gets only the CPU time that tests leave.
-PART_LIMIT_SECONDS, COMPILER_LIMIT_SECONDS = 90 * 60, 9 * 3600
+# For one stage of any other run. A compiler gets only the CPU time that tests leave.
+STAGE_LIMIT_SECONDS, COMPILER_LIMIT_SECONDS = 90 * 60, 4 * 3600
 # A broker on a nearly full disk blocks writes, so tests would fail or hang for an unrelated reason.
 FREE_GIB_MIN = 5
+FIXED_SEED = 1
 
 
 @dataclass(frozen=True)
@@ -34,16 +34,8 @@ class Options:
     keep_going: bool
     jobs: int
     seed: int
-
-
-class Observer:
-    """Is told of each stage's start and end. A stage that is stopped has no end."""
-
-    def started(self, stage: Stage) -> None:
-        pass
-
-    def ended(self, stage: Stage, passed: bool, seconds: float, cpu_seconds: float) -> None:
-        pass
+    with_fixed_seed: Collection[Stage] = ()  # these get FIXED_SEED instead
+    is_merge_run: bool = False
 
 
 @dataclass
@@ -68,9 +60,6 @@ class Run:
     environment: dict[str, str]
     waiting: list[Stage]
     options: Options
-    observer: Observer = field(default_factory=Observer)
-    seconds_max: float = math.inf  # no stage starts that is expected to end later
-    expected_seconds: Mapping[str, float] = field(default_factory=dict)
     scratch: pathlib.Path = field(default_factory=lambda: pathlib.Path(tempfile.mkdtemp(prefix="logd-ci.")))
     began: float = field(default_factory=time.monotonic)
     running: dict[int, Job] = field(default_factory=dict)
@@ -85,8 +74,8 @@ class Run:
         return pathlib.Path(f"{self.scratch_of(name)}.log")
 
     def timeout_of(self, stage: Stage) -> int:
-        if self.options.full or stage.budget is None:
-            return COMPILER_LIMIT_SECONDS if stage.load is Load.COMPILER else PART_LIMIT_SECONDS
+        if not self.options.is_merge_run:
+            return COMPILER_LIMIT_SECONDS if stage.load is Load.COMPILER else STAGE_LIMIT_SECONDS
         return max(60, int(MERGE_LIMIT_SECONDS - (time.monotonic() - self.began)))
 
     def start(self, stage: Stage) -> None:
@@ -99,13 +88,13 @@ class Run:
         scratch.mkdir()
         if stage.name in PROGRAM_BUILDS and stage.target:
             self.tree.remove_programs(stage.target)
-        flags = [str(flag).lower() for flag in (options.full, options.keep_going)]
+        flags = [str(flag).lower() for flag in (options.full or stage in ONLY_BY_NAME, options.keep_going)]
+        seed = FIXED_SEED if stage in options.with_fixed_seed else options.seed
         shard = "{}/{}".format(*stage.shard or (1, 1))
         # timeout leads the stage's process group.
         command = ["nice", f"-n{stage.niceness}", "timeout", "--verbose", "--kill-after=30", str(self.timeout_of(stage))]
-        command += ["bash", str(self.tree.root / ".ci/run"), "--in-stage", stage.function, shard, *flags, str(options.seed), str(scratch)]
+        command += ["bash", str(self.tree.root / ".ci/run"), "--in-stage", stage.function, shard, *flags, str(seed), str(scratch)]
         print(f"=== {stage.name}" if options.jobs == 1 else f"=== {stage.name}: started, writes to {self.log_of(stage.name)}", flush=True)
-        self.observer.started(stage)
         log = self.log_of(stage.name).open("wb")
         process = subprocess.Popen(command, cwd=self.tree.root, env=self.environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                                    pass_fds=[self.tree.lock])
@@ -125,12 +114,8 @@ class Run:
         if changed := self.changed_sources():
             output += f"the sources in {self.tree.root} changed during the stage: {' '.join(changed)}\n"
         passed = not status and not changed
-        if status or not (changed and self.running):  # or another stage may have changed them
-            self.observer.ended(stage, passed, elapsed, cpu)
         result = "ok" if passed else "FAILED"
-        budget = None if self.options.full else stage.budget
-        remark = "  (over budget)" if budget and cpu > budget else ""
-        self.rows.append(f"{job.started - self.began:6.0f} {elapsed:8.0f} {cpu:6.0f} {budget or '-':>7}  {result:<7}  {stage.name}{remark}")
+        self.rows.append(f"{job.started - self.began:6.0f} {elapsed:8.0f} {cpu:6.0f}  {result:<7}  {stage.name}")
         self.cpu_seconds += cpu
         print(f"{output}=== {stage.name}: {result}, {elapsed:.0f} s\n", flush=True)
         if passed:
@@ -152,17 +137,10 @@ class Run:
     def skip(self, stages: list[Stage]) -> None:
         for stage in stages:
             self.waiting.remove(stage)
-            self.rows.append(f"{'-':>6} {'-':>8} {'-':>6} {'-':>7}  skipped  {stage.name}")
-
-    def drop_late_stages(self) -> None:
-        now = time.monotonic()
-        remaining = {stage.name: self.expected_seconds.get(stage.name, 0) for stage in self.waiting}
-        remaining |= {job.stage.name: max(0, self.expected_seconds.get(job.stage.name, 0) - (now - job.started)) for job in self.running.values()}
-        self.waiting = that_fit(self.waiting, remaining, self.seconds_max - (now - self.began))
+            self.rows.append(f"{'-':>6} {'-':>8} {'-':>6}  skipped  {stage.name}")
 
     def step(self) -> bool:
         """Starts a stage or waits for one. Returns False when the run is over."""
-        self.drop_late_stages()
         if stage := next_stage(self.waiting, [job.stage for job in self.running.values()], self.options.jobs):
             self.start(stage)
         elif self.running and (self.options.keep_going or not self.failed):
@@ -178,7 +156,7 @@ class Run:
         for job in self.running.values():
             job.process.wait()  # timeout passes the signal on, but waits only for the stage's shell
             job.clean_up()  # the first process of a PID namespace ignores SIGTERM
-            self.rows.append(f"{job.started - self.began:6.0f} {'-':>8} {'-':>6} {'-':>7}  stopped  {job.stage.name}")
+            self.rows.append(f"{job.started - self.began:6.0f} {'-':>8} {'-':>6}  stopped  {job.stage.name}")
         self.running.clear()
         self.skip(list(self.waiting))
 
@@ -195,16 +173,16 @@ class Run:
         finally:
             self.stop()
 
-    def report(self, success: str) -> None:
+    def report(self) -> None:
         logs = [log for log in map(self.log_of, self.failed) if log.exists()]
         # Other stages' output may have followed that of a failed one.
         for log in logs * (self.options.jobs > 1):
             print(f"=== the end of {log}", *log.read_text(errors="replace").splitlines()[-60:], "", sep="\n")
-        print(" start  elapsed    CPU  budget  result   stage (seconds; the budget is CPU time)", *self.rows, "", sep="\n")
+        print(" start  elapsed    CPU  result   stage (times are in seconds)", *self.rows, "", sep="\n")
         times = f"{time.monotonic() - self.began:.0f} s ({self.cpu_seconds:.0f} CPU seconds) with LOGD_CI_SEED={self.options.seed}"
         if not self.failed:
             shutil.rmtree(self.scratch, ignore_errors=True)
-            print(f"{success} in {times}")
+            print(f"CI passed in {times}")
             return
         # A test's panic follows its brokers' logs, so an excerpt of the output would otherwise lack it.
         for log in logs:

@@ -1,4 +1,4 @@
-"""Power is cut a hundred times under load, on ext4 and on XFS: what was acknowledged by then is there, once and in its place.
+"""Power is cut many times under load, on ext4 and on XFS: what was acknowledged by then is there, once and in its place.
 
 The load runs once, on a disk that records its writes; the cuts are made afterwards, each at another write.
 With --witness, two brokers and a witness share that disk, and each broker is killed once under load, so that cuts also fall into failovers.
@@ -20,7 +20,6 @@ from harness.recorded_disk import MAKE, RecordedDisk, recorded_disk
 from harness.report import Report, until
 from harness.two_brokers import Leader, TwoBrokers
 
-CUTS = 100
 SECONDS_OF_LOAD = 12
 DISK_MB = 3000
 # So that the write-ahead log comes round, and checkpoints are many.
@@ -169,9 +168,9 @@ def cut(options, file_system: str, report: Report) -> None:
             disk.unmount()
         if disk.mounted:
             return
-        positions = [rng.randrange(begun, disk.position()) for _ in range(CUTS)]
+        positions = [rng.randrange(begun, disk.position()) for _ in range(options.cuts)]
         for n, (position, image) in enumerate(disk.after_cuts(positions, rng), 1):
-            with report.test(f"{file_system}: cut {n} of {CUTS}, after {position >> 20} MiB"), mounted(image) as mountpoint:
+            with report.test(f"{file_system}: cut {n} of {options.cuts}, after {position >> 20} MiB"), mounted(image) as mountpoint:
                 if cluster:
                     check_cluster(cluster, mountpoint, load, position)
                 else:
@@ -180,7 +179,10 @@ def cut(options, file_system: str, report: Report) -> None:
 
 
 def main() -> None:
-    options = brokers.arguments(__doc__, witness="two brokers and a witness instead of one broker", syncfs="one broker with few descriptors")
+    def add_options(parser) -> None:
+        parser.add_argument("--cuts", type=int, default=100, help="for each file system")
+
+    options = brokers.arguments(__doc__, add_options, witness="two brokers and a witness instead of one broker", syncfs="one broker with few descriptors")
     if options.witness:
         os.environ["REPLICAS"] = "2"
     enter_private_mounts()

@@ -27,7 +27,7 @@ def result_of(case: ElementTree.Element) -> suite.Result:
 
 def main() -> None:
     parser = suite.parser(__doc__, jobs=4)
-    parser.add_argument("--core", dest="only", action="store_const", const=CORE, help="run the part that the merge set has time for")
+    parser.add_argument("--core", dest="only", action="store_const", const=CORE, help="run the part that `.ci/run all` has time for")
     options = driver.parse(parser)
     venv = driver.install("zookeeper", "kazoo")
     [directory] = venv.glob("lib/*/site-packages/kazoo/tests")
