@@ -3,18 +3,18 @@
 import hashlib
 import io
 import json
-import lzma
 import re
 import runpy
 import subprocess
 import tarfile
 from pathlib import Path
 
-from harness.driver import CI, ROOT
+from harness import releases
+from harness.driver import ROOT
 
 # The manual's name for a user's registry.
 REPOSITORY = "registry.example.com/logd"
-RELEASE, RELEASE_VERSION = "8de69e4", "0.1.4"
+RELEASE, RELEASE_VERSION = "1388736", "0.1.5"
 
 
 def shared_libraries(program: Path) -> bytes:
@@ -46,11 +46,7 @@ def write_image(programs: Path, version: str, target: Path) -> None:
 
 def unpack_release(directory: Path) -> None:
     """Its programs, its image, and its chart in docker/helm/logd."""
-    directory.mkdir()
-    subprocess.run([CI / "compat/old-builds", directory, RELEASE], check=True)
-    for program in ("logd", "logctl"):
-        (directory / program).write_bytes(lzma.decompress((directory / f"{program}-{RELEASE}.xz").read_bytes()))
-        (directory / program).chmod(0o755)
+    releases.install(directory)
     write_image(directory, RELEASE_VERSION, directory / "image.tar")
     chart = subprocess.check_output(["git", "-C", ROOT, "archive", RELEASE, "docker/helm/logd"])
     subprocess.run(["tar", "-x", "-C", directory], input=chart, check=True)

@@ -18,7 +18,6 @@ from model.history import Setup
 from model.state import Pending, Violation
 
 T = TypeVar("T")
-SHARE_LEVEL, BUCKET_LEVEL, MIRROR_LEVEL, LOSS_TRACKING_LEVEL = 12, 13, 14, 15
 LEVEL_HOLD = "node.feature_level_max"
 USER, PASSWORD = "ann", "a-password-for-tests"
 
@@ -34,8 +33,6 @@ SETTINGS = {
 BUSY_SETTINGS = {"share.session_timeout_ms": 10_000, "share.min_session_timeout_ms": 10_000}
 # Only the user whose permissions are tested logs in.
 SECURED = {"auth.acls": "on", "auth.super_users": "User:ANONYMOUS", "auth.required": "false", "auth.mechanisms": "PLAIN", "auth.cleartext_without_tls": "true"}
-# Builds below these levels do not know the settings.
-INTRODUCED = {"share.": SHARE_LEVEL, "remote.": BUCKET_LEVEL, "mirror.": MIRROR_LEVEL, "storage.wal_file_bytes": 15}
 
 
 @dataclass(frozen=True)
@@ -47,7 +44,7 @@ class Build:
     def of(cls, logd: pathlib.Path) -> Self:
         version = subprocess.check_output([logd, "--version"], text=True, env=clean_environment())
         level = re.search(r"level (\d+)", version)
-        assert level, f"{logd} is too old: its version has no feature level: {version}"
+        assert level, f"{logd} names no feature level: {version}"
         return cls(logd, int(level[1]))
 
 
@@ -102,11 +99,9 @@ class Deployment(Cluster):
 
     def launch(self, nodes: Iterable[Logd]) -> None:
         for node in nodes:
-            build = self.builds[node]
-            unknown = tuple(prefix for prefix, level in INTRODUCED.items() if build.level < level)
             settings = self.settings | {"node.role": "witness" if node in self.witnesses else "broker"}
-            node.binary = build.logd
-            node.settings = {f"LOGD_{name.replace('.', '__').upper()}": str(value) for name, value in settings.items() if not name.startswith(unknown)}
+            node.binary = self.builds[node].logd
+            node.settings = {f"LOGD_{name.replace('.', '__').upper()}": str(value) for name, value in settings.items()}
             node.start(wait=False)
         self.wait("a broker does not become ready", lambda: all(node.page("/readyz") == 200 for node in self.all_nodes if not node.expected_end))
 
@@ -115,7 +110,7 @@ class Deployment(Cluster):
         self.wait("a broker does not join", lambda: all(len(broker.metadata([])["brokers"]) >= len(self.brokers) for broker in self.brokers))
         self.wait_level()
         self.wait_healthy()
-        if "remote.url" in self.settings and self.level >= BUCKET_LEVEL:
+        if "remote.url" in self.settings:
             self.eventually(lambda: self.logctl("cluster", "config", "set", "logd.backup.enable=false"))  # or local topics fail every backup
 
     def shut_down(self, nodes: Iterable[Logd], signal: str) -> None:

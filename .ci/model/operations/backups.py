@@ -8,7 +8,7 @@ import time
 
 from model.checks import check_topics
 from model.clients import Clients
-from model.deployment import LEVEL_HOLD, LOSS_TRACKING_LEVEL, Deployment
+from model.deployment import LEVEL_HOLD, Deployment
 from model.operation import BOOLEANS, TOPIC_NAMES, operation, require
 from model.operations.topics import delete_topic, has_bucket, trim
 from model.state import Pending
@@ -79,7 +79,7 @@ def restore_topic(system: System, topic: str, target: str, after_trim: bool) -> 
     cluster, source, link = system.cluster, system.topic(topic), system.model.link
     require(can_back_up(system) and source.uploaded and cluster.is_upgraded and not (link and link.moved_groups))
     require(any(log.required() for log in source.logs) and cluster.can_create_partitions)
-    require(not after_trim or (cluster.level >= LOSS_TRACKING_LEVEL and not source.compacted and source.logs[0].required()))
+    require(not after_trim or (not source.compacted and source.logs[0].required()))
     backup(system, "now")
     restored, flags = copy.deepcopy(source), [EXPIRED]
     if after_trim:

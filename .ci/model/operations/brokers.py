@@ -137,10 +137,15 @@ def upgrade(system: System, nodes: int, signal: str) -> None:
     roll(system, system.environment.current, nodes, signal)
 
 
+def can_downgrade(system: System) -> bool:
+    previous = system.environment.previous
+    return previous is not None and system.setup.upgrade != "no" and system.cluster.level <= previous.level
+
+
 @operation("upgrades", 2, nodes=(1, 4), signal=SIGNALS)
 def downgrade(system: System, nodes: int, signal: str) -> None:
     previous = system.environment.previous
-    require(system.setup.upgrade != "no" and system.cluster.level < system.environment.current.level)
+    require(can_downgrade(system))
     assert previous
     roll(system, previous, nodes, signal)
     system.model.metadata_is_backed_up = False

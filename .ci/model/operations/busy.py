@@ -99,7 +99,7 @@ def busy_move(system: System, topic: str, partition: int, node: int, via_one: bo
 @operation(BUSY + "upgrades", 8, nodes=(1, 1, 4), signal=brokers.SIGNALS, back=(False, False, False, True), **LOAD)
 def busy_upgrade(system: System, nodes: int, signal: str, back: bool, **load: Any) -> None:
     cluster, current = system.cluster, system.environment.current
-    require(current in cluster.builds.values() and cluster.level < current.level if back else not cluster.is_upgraded)
+    require(current in cluster.builds.values() and brokers.can_downgrade(system) if back else not cluster.is_upgraded)
     with Load(system, **load).running():
         (brokers.downgrade if back else brokers.upgrade)(system, nodes, signal)
         if cluster.is_upgraded and LEVEL_HOLD in system.model.settings and nodes > 1:

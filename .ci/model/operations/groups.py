@@ -9,7 +9,6 @@ from confluent_kafka import AcknowledgeType, KafkaException, ShareConsumer, Topi
 
 from model.checks import check_records
 from model.clients import row_of
-from model.deployment import SHARE_LEVEL
 from model.operation import BOOLEANS, GROUPS, PARTITIONS, PERCENTAGES, TOPIC_NAMES, operation, require
 from model.state import Violation
 from model.system import System
@@ -61,7 +60,7 @@ def share_consume(system: System, topic: str, releases: bool) -> None:
     def backlog() -> list[tuple[int, int]]:
         return [(log.index, offset) for log in logs for offset in log.required() if log.records[offset].accepted is False]
 
-    require(cluster.level >= SHARE_LEVEL and backlog() and cluster.can_use("__share_group_state"))
+    require(backlog() and cluster.can_use("__share_group_state"))
     deadline, error = time.monotonic() + cluster.deadline, None
     with share_worker(system, [topic]) as worker:
         while waiting := backlog():

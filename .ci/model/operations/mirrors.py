@@ -4,7 +4,6 @@ import re
 from typing import Any
 
 from model.checks import check_group, check_records
-from model.deployment import LOSS_TRACKING_LEVEL
 from model.operation import BOOLEANS, GROUPS, TEMPORARY, TOPIC_NAMES, TRANSACTIONS, operation, require
 from model.operations.groups import SHARE_GROUP
 from model.state import DEFAULTS, NO_OFFSET, Copy, Link, Model, Pending, Violation
@@ -33,7 +32,7 @@ def is_copying(system: System, topic: str) -> bool:
 
 
 def force_resync(system: System, topic: str) -> None:
-    command(system, "resync", topic, "--yes", *["--accept-data-loss"] * (system.site("standby").level >= LOSS_TRACKING_LEVEL))
+    command(system, "resync", topic, "--yes", "--accept-data-loss")
     for log in system.topic(topic).logs:
         log.mirror.end = 0
         for group in system.mirror()[0].moved_groups:
@@ -49,7 +48,7 @@ def apply_remedies(system: System) -> None:
         if state["state"] == "failed" and any(record.compactable for record in records) and any(record.transaction for record in records):
             force_resync(system, name)
         has_missed = any(partition["missed_records"] for partition in state["partitions"])
-        if has_missed and any(record.expirable for record in records) and system.site("standby").level >= LOSS_TRACKING_LEVEL:
+        if has_missed and any(record.expirable for record in records):
             command(system, "acknowledge", name)
 
 

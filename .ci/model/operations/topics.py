@@ -3,7 +3,6 @@
 import dataclasses
 import time
 
-from model.deployment import BUCKET_LEVEL
 from model.operation import PARTITIONS, PERCENTAGES, TOPIC_NAMES, operation, require
 from model.state import DAY_MS, Topic
 from model.system import System
@@ -18,7 +17,7 @@ CLUSTER_SETTINGS = ("producer.id.expiration.ms=1000", "producer.id.expiration.ms
 
 
 def has_bucket(system: System) -> bool:
-    return system.setup.bucket and system.cluster.level >= BUCKET_LEVEL
+    return system.setup.bucket
 
 
 @operation("core", 6, topic=TOPIC_NAMES, partitions=(1, 1, 2, 3), replicas=(3, 3, 3, 3, 1), policy=POLICIES,

@@ -1,4 +1,4 @@
-"""From open to closed, as docs/security.md has it, and from the first released build to this one, while clients write."""
+"""From open to closed, as docs/security.md has it, and from the last release to this one, while clients write."""
 
 import pathlib
 import secrets
@@ -13,7 +13,6 @@ from harness.ports import HOST
 from harness.report import until
 
 KINDS = ["java", "confluent-kafka", "kafkajs"]
-FIRST_RELEASE = "9b1067b"
 CHUNK, PACE = 50, 50
 
 
@@ -60,7 +59,7 @@ def an_open_cluster_is_closed(options) -> None:
     authority.user("admin")
     tools = Tools(options.tools, str(home))
     tools.compile_java()
-    released = releases.install(home / "release", FIRST_RELEASE)
+    released = releases.install(home / "release")
     cluster = brokers.Cluster(str(released), str(home), auto_create=False, settings={"LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0"}).start()
     operator = Logctl(logctl, "--brokers", cluster.bootstrap, "--timeout", "60s", timeout=120)
     writers: list[ChunkProducer] = []
