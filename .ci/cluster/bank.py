@@ -21,7 +21,7 @@ from harness.report import until
 from workload import CONSUMER, QUIET, Workload
 
 TOPIC, STATE_TOPIC = "bank", "__transaction_state"
-SETTINGS = {"LOGD_TOPICS__TRANSACTIONS_PARTITIONS": "4", "LOGD_LOG__LEVEL": "info,logd::transactions=debug"}
+SETTINGS = {"LOGD_TOPICS__TRANSACTIONS_PARTITIONS": "4", "LOGD_LOG__LEVEL": "info,logd_transactions=debug"}
 # The tellers' transactions are aborted after ten seconds; then their markers have to be written.
 OVER_WITHIN = 45
 # After that the coordinator aborts a transfer, and refuses its commit. A commit that is refused sooner is one that Kafka's client has sent

@@ -78,7 +78,6 @@ class Deployment(FaultCluster):
     def __enter__(self) -> "Deployment":
         try:
             self.start()
-            until(DEADLINE, "the cluster reaches the console's feature level", lambda: self.json("cluster", "info")["feature_level"] >= 10, pause=0.2)
         except BaseException:
             self.__exit__()
             raise

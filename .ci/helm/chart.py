@@ -45,7 +45,6 @@ REJECTED: dict[str, dict[str, Any]] = {
     "without tls.migrating": {**TLS, "tls": {"secretName": "brokers", "migrating": True}, "externalListeners": [{**LISTENER, "allowInsecure": False}]},
     "require tls.secretName": {"tls": {"crlSecretName": "lists"}},
     "require each other": {"hooks": {"user": "admin"}},
-    "an image of 0.1.5": {"image": {"tag": "0.1.4"}, "declaredResources": {"file": "#", "applyOnUpgrade": True}},
     "already in use": {"externalListeners": [LISTENER, {**LISTENER, "name": "other"}]},
 }
 
@@ -90,12 +89,9 @@ def check_services(manifests: list[Manifest], pods: list[Pod]) -> None:
 
 
 def check_earlier_values() -> None:
-    """`--reuse-values` brings none of the newer keys, and an older image gets no newer setting."""
+    """`--reuse-values` brings none of the newer keys."""
     newer = ("hooks", "remote", "s3", "stableAddresses", "terminationGracePeriodSeconds")
     assert of_kind(render(json.dumps(dict.fromkeys(newer))), "Job"), "values without the key `hooks` have no hooks"
-    for image in ({"tag": "0.1.4"}, {"tag": "mine", "version": "0.1.4"}):
-        manifests = render(json.dumps({"image": image}))
-        assert not of_kind(manifests, "Job") and "deployed_hosts" not in str(manifests) and "leader_return" not in str(manifests), image
 
 
 def check_growth() -> None:

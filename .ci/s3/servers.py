@@ -139,7 +139,7 @@ class Store(brokers.Cluster):
         try:
             self.start()
             until(DEADLINE, "all brokers have joined", lambda: len(self.metadata([])["brokers"]) == len(self.brokers))
-            self.endpoints = until(DEADLINE, "the cluster creates an access key", self.try_first_key, pause=0.2)
+            self.endpoints = self.create_key("CN=admin")
             self.wait_serving()
         except BaseException:
             self.kill()
@@ -156,15 +156,6 @@ class Store(brokers.Cluster):
         """A new access key, for each broker's port."""
         key = json.loads(self.logctl("user", "key", "create", user, "-o", "json"))
         return [Endpoint(port, key["access_key_id"], key["secret_access_key"], self.ca_file) for port in self.ports]
-
-    def try_first_key(self) -> list[Endpoint]:
-        """A new cluster refuses until it has reached the feature level of access keys."""
-        try:
-            return self.create_key("CN=admin")
-        except AssertionError as error:
-            if "feature level" not in str(error):
-                raise
-            return []
 
     def wait_serving(self) -> None:
         """Waits until each running broker lists the buckets, which needs every partition of the index."""
