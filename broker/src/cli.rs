@@ -73,6 +73,11 @@ pub enum Command {
         #[arg(long)]
         accept_data_loss: bool,
     },
+    /// Replay the metadata log of the data directory, and print the result as JSON.
+    ///
+    /// For tests. The format is internal, and includes password hashes and secrets.
+    #[command(hide = true)]
+    DumpMetadata,
 }
 
 #[derive(Debug, Subcommand)]

@@ -10,7 +10,7 @@ use logd::node::decommissioned;
 use logd::node::logging;
 use logd::node::open_files;
 use logd::node::systemd;
-use logd::node::{Node, StartError, accept_stale_disk, recover_metadata};
+use logd::node::{Node, StartError, accept_stale_disk, recover_metadata, stored_metadata};
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::LazyLock;
@@ -121,6 +121,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Some(Command::AcceptStaleDisk { accept_data_loss }) => {
             accept_stale(&cli.settings.resolve()?, *accept_data_loss)
         }
+        Some(Command::DumpMetadata) => say(&stored_metadata(&cli.settings.resolve()?)?),
         None => {
             let mut config = cli.settings.resolve()?;
             logging::start(&config)?;

@@ -61,7 +61,7 @@ pub use rescue::{RecoverError, recover_metadata};
 pub use resources::{ResourcesError, load_resources};
 pub use stale_disk::accept_stale_disk;
 pub use storage_tasks::spawn_storage_tasks;
-pub use stored_config::with_stored_settings;
+pub use stored_config::{stored_metadata, with_stored_settings};
 
 use crate::admin::{Health, Phase};
 use crate::cluster::Cluster;

@@ -68,6 +68,15 @@ pub fn with_stored_settings(config: &Config) -> io::Result<Config> {
     Ok(resolve(config, &state, disk))
 }
 
+/// The metadata that this broker's data directory replays to, as one line of JSON. Writes nothing.
+///
+/// # Errors
+/// If the data directory cannot be read.
+pub fn stored_metadata(config: &Config) -> io::Result<String> {
+    let encoded = read_stored_state(config)?.0.encode()?;
+    Ok(String::from_utf8(encoded).map_err(io::Error::other)? + "\n")
+}
+
 /// The cluster's users, as this broker's data directory has them.
 pub(super) fn stored_users(config: &Config) -> io::Result<Arc<Users>> {
     Ok(stored_state(config)?.0.users.clone())
