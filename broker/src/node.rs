@@ -23,7 +23,6 @@ mod kafka;
 mod kerberos;
 mod load_sampler;
 mod log_lines;
-mod log_targets;
 pub mod logging;
 mod member;
 pub mod open_files;

@@ -1,7 +1,7 @@
 //! Structured logs on stderr, as text or JSON. `RUST_LOG` wins over the level that the process was started with, and
 //! what is set while it runs over both.
 
-use super::{audit, log_lines, log_targets};
+use super::{audit, log_lines};
 use crate::config::start::{Config, LogFormat};
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use tracing_subscriber::{EnvFilter, Layer, fmt, reload};
 
 /// A level that cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[error("`log.level` is `{level}`: {why}; write a level such as info, or info,logd::server=debug")]
+#[error("`log.level` is `{level}`: {why}; write a level such as info, or info,logd_kafka=debug")]
 pub struct LevelError {
     level: String,
     why: String,
@@ -32,7 +32,7 @@ struct Level {
 static LEVEL: OnceLock<Level> = OnceLock::new();
 
 fn filter(level: &str) -> Result<EnvFilter, LevelError> {
-    EnvFilter::try_new(log_targets::of_today(level)).map_err(|e| LevelError {
+    EnvFilter::try_new(level).map_err(|e| LevelError {
         level: level.to_owned(),
         why: e.to_string(),
     })
@@ -117,45 +117,6 @@ pub fn change(level: &str) {
         warn!(
             level,
             why, "the log level cannot be changed; it stays as it was"
-        );
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::io::Write;
-    use std::sync::{Arc, Mutex};
-    use tracing::debug;
-
-    #[derive(Clone, Default)]
-    struct Lines(Arc<Mutex<Vec<u8>>>);
-
-    impl Write for Lines {
-        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
-        }
-
-        fn flush(&mut self) -> std::io::Result<()> {
-            Ok(())
-        }
-    }
-
-    #[test]
-    fn a_part_is_heard_by_its_old_name() {
-        let lines = Lines::default();
-        let to = lines.clone();
-        let log = tracing_subscriber::fmt()
-            .with_env_filter(filter("error,logd::group=debug").unwrap())
-            .with_writer(move || to.clone());
-        tracing::subscriber::with_default(log.finish(), || {
-            debug!(target: "logd_groups::groups", "heard");
-            debug!(target: "logd_replication::partition", "silent");
-        });
-        let lines = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
-        assert!(
-            lines.contains("heard") && !lines.contains("silent"),
-            "{lines}"
         );
     }
 }

@@ -44,7 +44,7 @@ fn level(text: &str) -> Result<String, ConfigError> {
         key: "log.level",
         value: format!("`{text}`"),
         allowed: format!(
-            "a level such as info, or info,logd::server=debug, of at most {LEVEL_CHARS_MAX} characters"
+            "a level such as info, or info,logd_kafka=debug, of at most {LEVEL_CHARS_MAX} characters"
         ),
     })
 }
