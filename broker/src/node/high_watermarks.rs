@@ -77,29 +77,10 @@ impl HighWatermarkCollector {
             let request = api::ListLogOffsetsRequest {
                 topic: topic.to_owned(),
             };
-            match client.list_log_offsets(request).await {
-                Err(status) if status.code() == tonic::Code::Unimplemented => {}
-                response => return Ok(response?.map(|listed| listed.partitions)),
-            }
-            // An older release reports no log start, so no record counts as deleted.
-            let request = api::ListPartitionsRequest {
-                topic: topic.to_owned(),
-                led_here: true,
-            };
-            let led = client.list_partitions(request).await?.into_inner();
-            let led = led.partitions.into_iter().filter_map(|p| {
-                Some(api::LogOffsets {
-                    high_watermark: p.high_watermark?,
-                    log_start: 0,
-                    topic: p.topic,
-                    partition: p.partition,
-                    epoch: p.epoch,
-                })
-            });
-            Ok(tonic::Response::new(led.collect()))
+            client.list_log_offsets(request).await
         });
         match response.await {
-            Ok(partitions) => partitions,
+            Ok(listed) => listed.partitions,
             Err(error) => {
                 tracing::debug!(node, %error, "cannot fetch high watermarks for consumer lag");
                 Vec::new()
