@@ -2,7 +2,6 @@
 
 use crate::broker::{ConsoleParts, ConsoleSite};
 use logd_base::config::start::Config;
-use logd_cluster::was_created_at_level_10;
 use logd_service::{OptionalService, ServiceError, StartContext, find_service};
 use logd_zookeeper::ZooKeeperService;
 use std::net::Ipv4Addr;
@@ -29,9 +28,7 @@ impl OptionalService for ConsoleService {
     ) -> Result<(), ServiceError> {
         let (broker, address) = (context.broker, context.bound.admin);
         let config = &broker.settings.snapshot().config;
-        let by_default =
-            address.ip().is_loopback() && was_created_at_level_10(broker.cluster.cluster_id());
-        if !config.console.enable.unwrap_or(by_default) {
+        if !config.console.enable.unwrap_or(address.ip().is_loopback()) {
             return Ok(());
         }
         if let Some(why) = obstacle(config) {

@@ -14,7 +14,7 @@ pub enum CoordinatorError {
     Overloaded,
     #[error("the coordinator's log has an unreadable record; the broker's log names its offset")]
     CorruptLog,
-    #[error("the cluster's feature level does not support the request")]
+    #[error("the coordinator does not support the request")]
     Unsupported,
     #[error("the request is too large to forward to its coordinator")]
     TooLarge,

@@ -7,7 +7,7 @@ use crate::spec::ServiceSpec;
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_base::watch;
-use logd_cluster::{Cluster, CreateTopicError, FeatureLevel};
+use logd_cluster::{Cluster, CreateTopicError};
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::partition::Registry;
@@ -40,8 +40,6 @@ pub struct PartitionLeader {
 pub trait Host: Send + Sync + 'static {
     /// This broker's disk, by which peers address it.
     fn disk(&self) -> DiskId;
-
-    fn feature_level(&self) -> FeatureLevel;
 
     fn topic(&self, name: &str) -> Option<TopicInfo>;
 
@@ -96,13 +94,7 @@ impl dyn Host {
     /// A message for the client, if the topic cannot be created now.
     pub fn ensure_topic(&self, spec: ServiceSpec) -> BoxFuture<'_, Result<TopicInfo, String>> {
         Box::pin(async move {
-            let (name, needed) = (spec.topic, spec.feature_level);
-            let level = self.feature_level();
-            if level < needed {
-                return Err(format!(
-                    "{name} needs feature level {needed}, the cluster is at level {level}"
-                ));
-            }
+            let name = spec.topic;
             if self.topic(name).is_none() {
                 self.create_topic(spec).await?;
             }
@@ -130,10 +122,6 @@ pub struct ClusterHost {
 impl Host for ClusterHost {
     fn disk(&self) -> DiskId {
         self.cluster.disk()
-    }
-
-    fn feature_level(&self) -> FeatureLevel {
-        self.cluster.view().features
     }
 
     fn topic(&self, name: &str) -> Option<TopicInfo> {

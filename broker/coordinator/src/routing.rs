@@ -70,8 +70,7 @@ pub trait PeerCodec<Request, Response> {
     fn decode_response(body: Body) -> Result<Response, CoordinatorError>;
 }
 
-/// Carries any protobuf messages, so that a service needs no peer message of its own. Not every
-/// build of feature level 6 knows `ServiceRequest`: a service that uses it needs a higher level.
+/// Carries any protobuf messages, so that a service needs no peer message of its own.
 #[derive(Debug)]
 pub struct ProtobufCodec;
 
@@ -190,9 +189,6 @@ impl<M: Send + 'static> Service<M> {
         request: &R,
         deadline: Instant,
     ) -> Result<R::Response, CoordinatorError> {
-        if self.host.feature_level() < self.spec.feature_level {
-            return Err(CoordinatorError::Unsupported);
-        }
         let topic = self.topic().ok_or(CoordinatorError::NoTopic)?;
         let leader = self
             .host

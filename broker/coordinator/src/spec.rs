@@ -1,7 +1,7 @@
 //! What a service declares when it registers: its topic, policies and limits.
 
 use logd_base::config::start::Config;
-use logd_cluster::{FeatureLevel, NewTopic};
+use logd_cluster::NewTopic;
 
 /// What a refused append does to the writes behind it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +38,6 @@ pub struct ServiceSpec {
     pub topic: &'static str,
     /// The number of partitions that the topic is created with.
     pub partitions: fn(&Config) -> i32,
-    /// Below this level the runtime neither creates the topic nor forwards requests.
-    pub feature_level: FeatureLevel,
     pub client_access: ClientAccess,
     pub on_refused_write: RefusalPolicy,
     /// How many writes and messages a shard may accumulate behind its in-flight append. Further

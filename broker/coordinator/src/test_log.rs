@@ -5,7 +5,6 @@ use crate::*;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_base::watch;
-use logd_cluster::{BUILD, FeatureLevel};
 use logd_proto::Uuid;
 use logd_proto::record_batch::{BatchHeader, patch};
 use logd_proto::rpc::peer::envelope::Body;
@@ -199,10 +198,6 @@ struct SinglePartitionHost(Arc<dyn StateLog>, watch::Sender<()>);
 impl Host for SinglePartitionHost {
     fn disk(&self) -> DiskId {
         1
-    }
-
-    fn feature_level(&self) -> FeatureLevel {
-        BUILD
     }
 
     fn topic(&self, _: &str) -> Option<TopicInfo> {

@@ -4,7 +4,6 @@ use crate::test_log::{LogFault, MemoryLog, runtime_over};
 use crate::*;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use logd_cluster::{BUILD, FeatureLevel};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -13,7 +12,6 @@ use tokio::time::{Instant, sleep};
 pub(super) const SPEC: ServiceSpec = ServiceSpec {
     topic: "__list",
     partitions: |_| 1,
-    feature_level: BUILD,
     client_access: ClientAccess::Readable,
     on_refused_write: RefusalPolicy::FailAllPending,
     backlog_max: 100,
@@ -466,23 +464,6 @@ async fn only_an_idempotent_call_is_repeated_after_an_unknown_outcome() {
         *list.log.fault.lock() = LogFault::None;
     };
     assert_eq!(tokio::join!(list.call(true), recovery).0, Ok(true));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_service_waits_for_its_feature_level() {
-    let feature_level = FeatureLevel::new(BUILD.number() + 1);
-    let list = Fixture::new(ServiceSpec {
-        feature_level,
-        ..SPEC
-    });
-    assert_eq!(list.call(true).await, Err(CoordinatorError::Unsupported));
-    assert!(
-        list.service
-            .ensure_topic()
-            .await
-            .unwrap_err()
-            .contains("feature level")
-    );
 }
 
 #[tokio::test]

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use logd_base::metrics;
-use logd_cluster::FeatureLevel;
 use logd_coordinator::{
     ClientAccess, CoordinatorError, PendingResponse, RefusalPolicy, RegistrationError, Runtime,
     Service, ServiceSpec, StandbyPolicy, TopicInfo,
@@ -28,7 +27,6 @@ use crate::settings::Settings;
 const SPEC: ServiceSpec = ServiceSpec {
     topic: super::OFFSETS_TOPIC,
     partitions: |config| config.topics.offsets_partitions,
-    feature_level: FeatureLevel::FIRST,
     client_access: ClientAccess::Readable,
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 65_536,

@@ -5,8 +5,8 @@ use crate::link::Link;
 use crate::source::Source;
 use logd_base::config::start::MirrorConfig;
 use logd_cluster::{
-    BrokerQuery, Cluster, ClusterState, Command, CommandError, FeatureLevel, MirrorCommand,
-    MirrorLink, MirrorState, QUERY_RESPONSE_BYTES_MAX, TopicId,
+    BrokerQuery, Cluster, ClusterState, Command, CommandError, MirrorCommand, MirrorLink,
+    MirrorState, QUERY_RESPONSE_BYTES_MAX, TopicId,
 };
 use logd_proto::Uuid;
 use logd_proto::rpc::internal::mirror::mirror_client::MirrorClient;
@@ -64,14 +64,6 @@ impl MirrorContext {
             Some(source) => Ok(source),
             None => self.connect(&link.name, Some(&link.source_cluster)).await,
         }
-    }
-
-    /// Whether losses can be stored in the metadata, and copied offsets marked.
-    pub fn stores_losses(&self) -> bool {
-        self.cluster
-            .view()
-            .require_level(FeatureLevel::MIRROR_LOSSES)
-            .is_ok()
     }
 
     /// An empty one until the supervisor has seen the link.

@@ -31,7 +31,7 @@ pub struct Link {
     /// Empty unless this broker is the controller.
     pub topic_report: Mutex<TopicReport>,
     pub offset_report: Mutex<OffsetReport>,
-    /// By topic: the losses that are not in the metadata yet. Below feature level 15 they stay here.
+    /// By topic: the losses that are not in the metadata yet.
     pub unsaved_losses: Mutex<BTreeMap<Uuid, Vec<MirrorLoss>>>,
     pub key_comparison_error: Mutex<Option<String>>,
     /// On the controller: the kind of each obstacle in the whole cluster.

@@ -1,4 +1,4 @@
-//! Remembers a link's losses: in the metadata, or below feature level 15 in the memory of the broker that saw them.
+//! Remembers a link's losses in the metadata.
 
 use crate::context::MirrorContext;
 use crate::link::Link;
@@ -70,14 +70,9 @@ impl<'a> TopicLosses<'a> {
 
     /// Must succeed before the write that removes the evidence.
     pub async fn record(self, loss: MirrorLoss) -> Result<(), Status> {
-        if self.context.stores_losses() {
-            return self.update(vec![loss], Vec::new()).await;
-        }
-        self.note(loss);
-        Ok(())
+        self.update(vec![loss], Vec::new()).await
     }
 
-    /// Needs feature level 15.
     pub async fn save(self) -> Result<(), Status> {
         let unsaved = self.unsaved();
         self.update(unsaved.clone(), Vec::new()).await?;

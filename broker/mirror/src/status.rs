@@ -3,15 +3,11 @@
 use crate::context::{MirrorContext, find_link};
 use crate::link::Link;
 use crate::losses::{TopicLosses, describe_loss};
-use crate::sync::SHARE_DRAINING;
 use logd_base::metrics::MirrorSample;
-use logd_cluster::{
-    ClusterState, FeatureLevel, MirrorLink, MirrorLoss, MirrorState, QueryError, Topic,
-};
+use logd_cluster::{ClusterState, MirrorLink, MirrorLoss, MirrorState, QueryError, Topic};
 use logd_proto::rpc::internal::mirror::{
-    self as api, FindingCause, FindingKind, LinkStatus, PartitionStatus, TopicState, TopicStatus,
+    self as api, LinkStatus, PartitionStatus, TopicState, TopicStatus,
 };
-use logd_proto::rpc::mirror_completeness::OFFSET_CONFLICT;
 use logd_replication::partition::{MirrorPhase, Partition};
 use logd_service::now_ms;
 use std::collections::BTreeSet;
@@ -21,11 +17,6 @@ use std::time::Duration;
 use tonic::Status;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
-
-const FINDS_BACKLOGS_SINCE: FeatureLevel = FeatureLevel::new(16);
-
-/// Precedes the ending that makes a broker of release 0.1.2 keep a finding.
-const OLD_BROKER_ENDING: &str = ". Older brokers report this like an offset that has ";
 
 pub fn led_partitions<'a>(
     context: &'a MirrorContext,
@@ -77,25 +68,6 @@ pub fn local_status(context: &MirrorContext, name: &str) -> api::StatusResponse 
             context.disk.space().free_bytes
         },
     }
-}
-
-/// As [`local_status`], for another broker.
-///
-/// Before it verifies or promotes, release 0.1.2 drops the controller's findings and looks for them again. It cannot find a
-/// group's backlog, so such a finding gets the ending of the one finding about groups that it keeps.
-pub fn status_for_peer(context: &MirrorContext, name: &str) -> api::StatusResponse {
-    let mut status = local_status(context, name);
-    if context.cluster.view().features < FINDS_BACKLOGS_SINCE {
-        for finding in status.links.iter_mut().flat_map(|link| &mut link.findings) {
-            let is_loss =
-                (finding.kind(), finding.cause()) == (FindingKind::Loss, FindingCause::Other);
-            if (is_loss && finding.partition.is_some()) || finding.message.ends_with(SHARE_DRAINING)
-            {
-                finding.message.extend([OLD_BROKER_ENDING, OFFSET_CONFLICT]);
-            }
-        }
-    }
-    status
 }
 
 fn local_link_status(
@@ -257,12 +229,7 @@ pub async fn link_status(context: &MirrorContext, name: &str) -> Result<LinkStat
 
 fn merge(link: &mut LinkStatus, part: LinkStatus) {
     link.errors.extend(part.errors);
-    for mut finding in part.findings {
-        if let Some(end) = finding.message.find(OLD_BROKER_ENDING) {
-            finding.message.truncate(end);
-        }
-        link.findings.push(finding);
-    }
+    link.findings.extend(part.findings);
     link.groups.extend(part.groups);
     link.offsets_age_ms = link.offsets_age_ms.or(part.offsets_age_ms);
     for reported in part.topics {

@@ -156,7 +156,7 @@ impl LinkTasks {
     fn save_losses(&mut self, view: &ClusterState) {
         let mut unsaved = self.link.unsaved_losses.lock();
         unsaved.retain(|topic, losses| !losses.is_empty() && view.topic_by_id(topic).is_some());
-        if unsaved.is_empty() || !self.context.stores_losses() {
+        if unsaved.is_empty() {
             return;
         }
         let topics: Vec<_> = unsaved.keys().copied().collect();

@@ -1,12 +1,12 @@
 //! Sends requests to the coordinator, on whichever broker leads `_schemas`.
 
-use crate::error::{ApiError, ErrorCode, Result};
+use crate::error::{ErrorCode, Result};
 use crate::limits::COORDINATOR_TIMEOUT;
 use crate::messages::{GetVersion, Operation, Request, Response, Scan, SchemaVersion};
 use crate::shard::{SPEC, ShardMessage, log_origin};
 use crate::store::{RegistryState, decide};
 use futures_util::future::BoxFuture;
-use logd_cluster::{Cluster, FeatureLevel};
+use logd_cluster::Cluster;
 use logd_coordinator::Service;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,15 +79,7 @@ impl CoordinatorClient {
             }
             sleep(METADATA_RETRY).await;
         }
-        let level = self.cluster.view().require_level(SPEC.feature_level);
-        level.map_err(|why| ApiError {
-            needs_operator: self.cluster.is_level_held(&why),
-            ..unavailable(why.to_string())
-        })
-    }
-
-    pub fn has_level(&self, level: FeatureLevel) -> bool {
-        self.cluster.view().features >= level
+        Ok(())
     }
 
     pub async fn version(

@@ -44,7 +44,6 @@ impl ErrorCode {
         ApiError {
             code: self as u32,
             message: message.into(),
-            needs_operator: false,
         }
     }
 }
@@ -55,9 +54,6 @@ pub struct ApiError {
     pub code: u32,
     #[prost(string, tag = "2")]
     pub message: String,
-    /// A retry cannot succeed until an operator acts. Only the receiving broker sets it.
-    #[prost(bool, tag = "3")]
-    pub needs_operator: bool,
 }
 
 impl ApiError {

@@ -1,4 +1,4 @@
-//! The requests to the coordinator, and its responses. This is a format between brokers, from feature level 17.
+//! The requests to the coordinator, and its responses. This is a format between brokers.
 
 use crate::definition::{SchemaDefinition, parse_object};
 use crate::error::{ApiError, ErrorCode, Result};

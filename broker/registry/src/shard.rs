@@ -7,7 +7,7 @@ use crate::messages::{Operation, Request, Response};
 use crate::store::{Decision, LogOrigin, RegistryState, decide, pending_id_record};
 use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_base::metrics::{SchemaRegistryUsage, set_schema_registry_usage};
-use logd_cluster::{ClusterState, FeatureLevel, TopicId, View};
+use logd_cluster::{ClusterState, TopicId, View};
 use logd_coordinator::{
     ClientAccess, Content, Encoded, LogPosition, LogRecord, Millis, ProtobufCodec, RefusalPolicy,
     Responder, RoutedRequest, ServiceSpec, Shard, ShardFactory, StandbyPolicy, Write, WriteClass,
@@ -20,7 +20,6 @@ use tokio::time::Instant;
 pub const SPEC: ServiceSpec = ServiceSpec {
     topic: SCHEMAS_TOPIC,
     partitions: |_| 1,
-    feature_level: FeatureLevel::SCHEMA_REGISTRY,
     client_access: ClientAccess::Private,
     on_refused_write: RefusalPolicy::FailAllPending,
     backlog_max: 65_536,

@@ -4,7 +4,7 @@
 //! its own clients' names in memory. A forgotten name costs availability only: ambiguous requests are refused in any case.
 
 use futures_util::future::join_all;
-use logd_cluster::{Cluster, FeatureLevel};
+use logd_cluster::Cluster;
 use logd_replication::peers::{Peers, TunnelDialer, TunnelReceiver, TunnelSender};
 use logd_replication::raft::DiskId;
 use logd_service::BrokerContext;
@@ -117,9 +117,6 @@ impl HostUsage {
 
     fn peers_to_ask(&self) -> Vec<DiskId> {
         let view = self.cluster.view();
-        if view.features < FeatureLevel::S3_HOST_USAGE {
-            return Vec::new();
-        }
         let live = view
             .brokers
             .values()

@@ -9,7 +9,6 @@ use crate::format::{
 };
 use crate::shard::{GroupPosition, ListedGroup, Message, ShareShardFactory};
 use logd_base::config::replication::SHARE_STATE_TOPIC;
-use logd_cluster::FeatureLevel;
 use logd_coordinator::{
     ClientAccess, CoordinatorError, ProtobufCodec, RefusalPolicy, RegistrationError, Responder,
     RoutedRequest, Runtime, Service, ServiceSpec, StandbyPolicy,
@@ -23,7 +22,6 @@ use tokio::time::Instant;
 const SPEC: ServiceSpec = ServiceSpec {
     topic: SHARE_STATE_TOPIC,
     partitions: |config| config.topics.offsets_partitions,
-    feature_level: FeatureLevel::SHARE_GROUPS,
     client_access: ClientAccess::Private,
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 65_536,

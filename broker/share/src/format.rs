@@ -1,4 +1,4 @@
-//! The records of `__share_group_state` and the requests between brokers, as protobuf messages. Feature level 12.
+//! The records of `__share_group_state` and the requests between brokers, as protobuf messages.
 
 use bytes::Bytes;
 use logd_proto::Uuid;

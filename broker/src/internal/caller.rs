@@ -13,7 +13,7 @@ pub struct InternalCaller {
     pub(super) address: SocketAddr,
 }
 
-/// A format between brokers, from feature level 10.
+/// A format between brokers.
 #[derive(prost::Message)]
 struct EncodedCaller {
     #[prost(string, tag = "1")]

@@ -9,7 +9,7 @@ mod relay;
 
 pub use caller::InternalCaller;
 
-use crate::cluster::{Cluster, FeatureLevel};
+use crate::cluster::Cluster;
 use crate::peers::{Peers, TunnelAcceptor, TunnelDialer};
 use crate::raft::DiskId;
 use futures_util::FutureExt;
@@ -52,7 +52,6 @@ impl InternalClients {
         }))
     }
 
-    /// Below feature level 10, the client reaches only this broker.
     pub fn client(&self, caller: InternalCaller) -> ClientBuilder {
         let connector = self.0.clone();
         let bootstrap = internal_address(connector.cluster.node_id());
@@ -95,13 +94,6 @@ impl Connector {
         let view = cluster.view();
         let broker = node.and_then(|node| view.brokers.get(&node));
         let broker = broker.ok_or_else(|| io::Error::other("there is no such broker"))?;
-        if view.features < FeatureLevel::CLIENT_RELAY {
-            return Err(io::Error::other(format!(
-                "reaching other brokers needs feature level {}, and the cluster is at level {}",
-                FeatureLevel::CLIENT_RELAY,
-                view.features
-            )));
-        }
         let dialer = {
             let mut tunnels = self.tunnels.lock();
             tunnels.retain(|disk, _| view.node_of(*disk).is_some());

@@ -1,9 +1,8 @@
 //! Collects record timestamps from partition leaders, for consumer lag in seconds.
 //!
-//! Each round sends at most one request to each leader, which limits the time that it spends on it. The request
-//! needs feature level 7; until then the timestamps of partitions with other leaders stay unknown.
+//! Each round sends at most one request to each leader, which limits the time that it spends on it.
 
-use crate::cluster::{BrokerQuery, Cluster, ClusterState, FeatureLevel};
+use crate::cluster::{BrokerQuery, Cluster};
 use crate::consumer_groups::{Name, RecordTimestamps, TimestampSource};
 use crate::partition::{LogPosition, Registry, record_timestamps};
 use futures_util::future::join_all;
@@ -32,16 +31,13 @@ impl TimestampCollector {
 
     async fn query_leader(
         &self,
-        view: &ClusterState,
         leader: i32,
         positions: &[LogPosition],
     ) -> Vec<(LogPosition, Option<i64>)> {
         let found = if leader == self.cluster.node_id() {
             record_timestamps(&self.registry, positions).await
-        } else if view.features >= FeatureLevel::CONSUMER_PROTOCOL {
-            self.query_remote(leader, positions).await
         } else {
-            Vec::new()
+            self.query_remote(leader, positions).await
         };
         found
             .into_iter()
@@ -105,7 +101,7 @@ impl TimestampSource for TimestampCollector {
         }
         let mut requests = Vec::new();
         for (leader, positions) in &by_leader {
-            requests.push(self.query_leader(&view, *leader, positions));
+            requests.push(self.query_leader(*leader, positions));
         }
         let found: HashMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
         let mut timestamps = RecordTimestamps::new();

@@ -4,7 +4,7 @@
 //! so it continues after a crash, and after another broker made the same change first.
 
 use crate::access::Principal;
-use crate::cluster::{AlterAccessError, Cluster, Command, FeatureLevel};
+use crate::cluster::{AlterAccessError, Cluster, Command};
 use crate::config::start::{Acls, Config};
 use crate::config::topic::TopicConfig;
 use crate::internal::{InternalCaller, InternalClients};
@@ -126,10 +126,8 @@ pub(super) async fn apply_once(
         }
         info!("resources.file is applied");
     });
-    // In the first two cases, whoever upgrades or starts the next broker may be waiting for this one to be ready.
-    if let Err(why) = view.require_level(FeatureLevel::DECLARED_RESOURCES) {
-        warn!("resources.file is not applied yet: {why}");
-    } else if replicas > expected_brokers.max(view.brokers.len()) {
+    // In the first case, whoever starts the next broker may be waiting for this one to be ready.
+    if replicas > expected_brokers.max(view.brokers.len()) {
         warn!("resources.file is not applied yet: it needs {replicas} brokers");
     } else if timeout(READINESS_DELAY_MAX, until_applied(cluster))
         .await
@@ -193,9 +191,7 @@ impl Applier {
     /// Waits for all seeds, because placement and the default replication factor depend on the number of brokers.
     async fn until_formed(&self) {
         let mut view = self.cluster.watch();
-        let formed = view.wait_for(|state| {
-            state.features >= FeatureLevel::DECLARED_RESOURCES && state.brokers.len() >= self.seeds
-        });
+        let formed = view.wait_for(|state| state.brokers.len() >= self.seeds);
         drop(formed.await);
         if !self.is_seed {
             let last = view.wait_for(|state| state.brokers.len() > self.seeds);

@@ -1,7 +1,7 @@
 //! The brokers' load, from what this broker already knows.
 
 use super::Ready;
-use crate::cluster::{FeatureLevel, LoadReport};
+use crate::cluster::LoadReport;
 use logd_proto::rpc::internal::admin as api;
 
 impl Ready {
@@ -14,7 +14,7 @@ impl Ready {
         });
         api::DescribeLoadResponse {
             node_id: self.cluster.node_id(),
-            gossip_enabled: view.features >= FeatureLevel::GOSSIP,
+            gossip_enabled: true,
             brokers: brokers.collect(),
         }
     }

@@ -1,8 +1,8 @@
 //! ACLs and users as Kafka's tools see and change them.
 
+use crate::common::Broker;
 use crate::common::access::*;
 use crate::common::requests::*;
-use crate::common::{Broker, until_seen};
 use logd::access::{Kind, Operation};
 use logd_proto::messages::*;
 use logd_proto::scram::{Mechanism, SaltedPassword};
@@ -329,12 +329,11 @@ async fn who_may_alter_users_cannot_become_a_super_user() {
 }
 
 #[tokio::test]
-async fn a_range_of_hosts_waits_for_its_feature_level_and_then_allows_and_denies() {
+async fn a_range_of_hosts_allows_and_denies() {
     let mut broker = Broker::start_with(&[
         ("LOGD_AUTH__ACLS", "on"),
         ("LOGD_AUTH__SUPER_USERS", ""),
         ("LOGD_AUTH__ALLOW_IF_NO_ACL", "true"),
-        ("LOGD_NODE__FEATURE_LEVEL_MAX", "10"),
     ]);
     let of = |permission, host: &str| {
         let mut acl = acl(PEER, permission, Operation::All, Kind::Group, "g");
@@ -354,15 +353,8 @@ async fn a_range_of_hosts_waits_for_its_feature_level_and_then_allows_and_denies
         answer.error_code == ErrorCode::GroupAuthorizationFailed.code()
     };
     let limited = vec![of(ALLOW, "127.0.0.8"), of(DENY, "127.0.0.8/31")];
-    let too_new = ErrorCode::UnsupportedVersion.code();
-    assert_eq!(create(&broker, limited.clone()).await, [too_new; 2]);
-    assert!(!is_denied(&broker, 20).await, "the group still has no ACL");
-
-    broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "0");
-    broker.kill_and_restart();
     let all = [limited, vec![of(ALLOW, "127.0.0.0/28")]].concat();
-    let created = async || create(&broker, all.clone()).await;
-    until_seen("the level has risen", created, |codes| *codes == [0; 3]).await;
+    assert_eq!(create(&broker, all).await, [0; 3]);
     broker.kill_and_restart();
     // A filter for an address finds only the ACL of that address.
     revoke(&mut broker.connect().await, &[9]).await;

@@ -1,4 +1,4 @@
-//! The consumer group protocol (KIP-848) on the wire: versions, errors, settings, ACLs and the feature level.
+//! The consumer group protocol (KIP-848) on the wire: versions, errors, settings and ACLs.
 
 use crate::common::access::*;
 use crate::common::requests::*;
@@ -9,7 +9,6 @@ use logd_proto::{ErrorCode, message};
 use tokio::net::TcpStream;
 
 const GROUP_RESOURCE: i8 = 32;
-const BROKER_RESOURCE: i8 = 4;
 
 fn joining() -> ConsumerGroupHeartbeatRequest {
     message!(ConsumerGroupHeartbeatRequest {
@@ -191,42 +190,6 @@ async fn a_regex_follows_the_members_acls() {
         (hidden.error_code, hidden.members.len()),
         (ErrorCode::TopicAuthorizationFailed.code(), 0)
     );
-}
-
-#[tokio::test]
-async fn the_protocol_waits_for_feature_level_7() {
-    let broker = Broker::start_with(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "6")]);
-    let mut socket = broker.connect().await;
-    let versions = message!(ApiVersionsRequest {
-        client_software_name: "a".into(),
-        client_software_version: "1".into()
-    });
-    let has_feature = |response: &ApiVersionsResponse| {
-        response
-            .finalized_features
-            .iter()
-            .any(|f| &*f.name == "group.version")
-    };
-    assert!(!has_feature(&ask(&mut socket, &versions, 4).await));
-    assert_eq!(
-        heartbeat(&mut socket, &joining(), 1).await.error_code,
-        ErrorCode::UnsupportedVersion.code()
-    );
-
-    let raise = [("logd.node.feature_level_max", 0, Some("7"))];
-    assert_eq!(
-        alter_or_try(&mut socket, (BROKER_RESOURCE, ""), &raise, false)
-            .await
-            .0,
-        0
-    );
-    until_seen(
-        "level 7",
-        async || ask(&mut socket, &versions, 4).await,
-        has_feature,
-    )
-    .await;
-    assert_eq!(heartbeat(&mut socket, &joining(), 1).await.error_code, 0);
 }
 
 #[tokio::test]

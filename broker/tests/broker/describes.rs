@@ -287,27 +287,25 @@ async fn a_broker_that_is_unknown_or_needed_is_not_unregistered() {
 #[tokio::test]
 async fn a_lower_expiration_frees_the_producers_of_an_idle_partition() {
     const BROKERS: (i8, &str) = (4, "");
-    for level in ["14", "15"] {
-        let broker = Broker::start_with(&[("LOGD_NODE__FEATURE_LEVEL_MAX", level)]);
-        let mut socket = broker.connect().await;
-        create(&mut socket, "events", 1, &[]).await;
-        let mut batch = BatchBuilder::new().producer(9, 0, 0);
-        batch.push(now_ms(), None, Some(b"x"), &[]).unwrap();
-        let request = produce("events", -1, 30_000, vec![batch.build().unwrap()]);
-        assert_eq!(produced(&mut socket, &request).await[0].base_offset, 0);
-        until("the producer is counted", || {
-            broker.metric("logd_producers") > 0.0
-        });
-        let change = [("producer.id.expiration.ms", SET, Some("1"))];
-        assert_eq!(
-            alter_or_try(&mut socket, BROKERS, &change, false).await.0,
-            0
-        );
-        until("the producer expires", || {
-            broker.metric("logd_producers") < 1.0
-        });
-        assert_eq!(produced(&mut socket, &request).await[0].base_offset, 1);
-    }
+    let broker = Broker::start();
+    let mut socket = broker.connect().await;
+    create(&mut socket, "events", 1, &[]).await;
+    let mut batch = BatchBuilder::new().producer(9, 0, 0);
+    batch.push(now_ms(), None, Some(b"x"), &[]).unwrap();
+    let request = produce("events", -1, 30_000, vec![batch.build().unwrap()]);
+    assert_eq!(produced(&mut socket, &request).await[0].base_offset, 0);
+    until("the producer is counted", || {
+        broker.metric("logd_producers") > 0.0
+    });
+    let change = [("producer.id.expiration.ms", SET, Some("1"))];
+    assert_eq!(
+        alter_or_try(&mut socket, BROKERS, &change, false).await.0,
+        0
+    );
+    until("the producer expires", || {
+        broker.metric("logd_producers") < 1.0
+    });
+    assert_eq!(produced(&mut socket, &request).await[0].base_offset, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -175,23 +175,13 @@ async fn acl_requests_of_version_0_neither_see_nor_delete_prefixed_acls() {
 }
 
 #[tokio::test]
-async fn the_removed_topic_settings_wait_for_feature_level_17() {
+async fn the_removed_topic_settings_apply() {
     const SETTINGS: [(&str, &str); 3] = [
         ("message.downconversion.enable", "false"),
         ("message.format.version", "2.8-IV1"),
         ("message.timestamp.difference.max.ms", "600000"),
     ];
-    let mut broker = Broker::start_with(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "16")]);
-    let mut socket = broker.connect().await;
-    create(&mut socket, "t", 1, &[]).await;
-    for (name, value) in SETTINGS {
-        let change = [(name, SET, Some(value))];
-        let (code, why) = alter_or_try(&mut socket, (TOPIC, "t"), &change, false).await;
-        assert_ne!(code, OK, "{name}: {why}");
-    }
-
-    broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "0");
-    broker.kill_and_restart();
+    let broker = Broker::start();
     let request = message!(ApiVersionsRequest {
         client_software_name: "a".into(),
         client_software_version: "1".into()

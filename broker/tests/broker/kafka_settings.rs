@@ -1,4 +1,4 @@
-//! Settings under Kafka's names that the cluster's size or feature level bears on.
+//! Settings under Kafka's names that the cluster's size bears on.
 
 use crate::common::requests::*;
 use crate::common::{Broker, free_addresses};
@@ -8,7 +8,6 @@ use logd_proto::messages::*;
 use logd_proto::record_batch::{BatchBuilder, Compression};
 use tokio::net::TcpStream;
 
-const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
 /// The topic settings that Kafka 4.4 added, with their defaults.
@@ -42,26 +41,6 @@ async fn try_create(
         timeout_ms: 30_000
     });
     ask(socket, &request, 5).await.topics.remove(0)
-}
-
-#[tokio::test]
-async fn the_topic_settings_of_kafka_4_4_wait_for_feature_level_11() {
-    let broker = Broker::start_with(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "10")]);
-    create(&mut broker.connect().await, "old", 1, &[]).await;
-    let created = async {
-        let created = try_create(&mut broker.connect().await, "new", &KAFKA_4_4).await;
-        created.error_message.unwrap_or_default().to_string()
-    };
-    let altered = async |resource| {
-        let change = [("max.decompressed.message.bytes", SET, Some("1000"))];
-        let socket = &mut broker.connect().await;
-        alter_or_try(socket, resource, &change, false).await.1
-    };
-    // Each refusal first waits for the level to rise.
-    let refusals = tokio::join!(created, altered((TOPIC, "old")), altered((BROKER, "")));
-    for why in <[String; 3]>::from(refusals) {
-        assert!(why.contains("level 11"), "{why}");
-    }
 }
 
 #[tokio::test]

@@ -6,7 +6,6 @@ use crate::common::scale::SMALL_BROKER;
 use crate::common::{Addresses, PATIENCE, free_addresses, until_seen};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use logd::cluster::BUILD;
 use logd::config::start::{Config, load};
 use logd::coordinators::*;
 use logd::node::Node;
@@ -20,7 +19,6 @@ use tokio::time::Instant;
 pub const SPEC: ServiceSpec = ServiceSpec {
     topic: "__key_value",
     partitions: |_| 4,
-    feature_level: BUILD,
     client_access: ClientAccess::Readable,
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 1_000,

@@ -451,17 +451,6 @@ async fn one_conditional_writer_wins_and_parts_become_one_object() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_feature_level_refuses_the_store() {
-    let data = tempfile::tempdir().unwrap();
-    let held = [("node.feature_level_max", "8".to_owned())];
-    let nodes = start(&broker_configs(1, data.path(), &held)).await;
-    let refused = nodes[0].object_store().create_bucket("b", None).await;
-    let why = refused.unwrap_err().to_string();
-    assert!(why.contains("needs feature level 9"), "{why}");
-    assert_eq!(nodes[0].coordinators().host().topic(DATA_TOPIC), None);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_users_topic_is_not_taken_over() {
     for (name, other) in [(INDEX_TOPIC, DATA_TOPIC), (DATA_TOPIC, INDEX_TOPIC)] {
         let data = tempfile::tempdir().unwrap();

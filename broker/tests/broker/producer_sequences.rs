@@ -1,4 +1,4 @@
-//! Which unknown producers may continue above sequence 0, across restarts and feature levels.
+//! Which unknown producers may continue above sequence 0, across restarts.
 
 use crate::common::requests::*;
 use crate::common::{Broker, until_seen};
@@ -209,21 +209,4 @@ async fn only_earlier_and_foreign_producers_resume_in_a_recreated_topic() {
             "{producer_id}"
         );
     }
-}
-
-#[tokio::test]
-async fn producers_from_below_level_16_resume_before_and_after_the_upgrade() {
-    let mut broker = Broker::start_with(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "15")]);
-    create(&mut broker.connect().await, TOPIC, 1, &[]).await;
-    let (known, unknown) = (new_producer(&broker).await, new_producer(&broker).await);
-    assert_eq!(send(&broker, known, 5).await, RESUMED);
-    broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "16");
-    broker.kill_and_restart();
-    wait_until("the level rises", async || {
-        new_producer(&broker).await >= 1 << 40
-    })
-    .await;
-    assert_eq!(send(&broker, unknown, 5).await, RESUMED);
-    assert_eq!(send(&broker, known, 7).await, GAP);
-    assert_eq!(send(&broker, new_producer(&broker).await, 5).await, GAP);
 }

@@ -2,7 +2,7 @@
 
 use crate::common::access::connect_as;
 use crate::common::requests::{SET, alter_or_try, ask, create};
-use crate::common::{Broker, PATIENCE, exchange, until, until_seen};
+use crate::common::{Broker, PATIENCE, exchange, until};
 use logd_client::{Client, NewTopic};
 use logd_proto::api::encode_request;
 use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -139,8 +139,8 @@ async fn quotas_are_checked_and_survive_a_crash_and_a_checkpoint() {
 }
 
 #[tokio::test]
-async fn below_feature_level_10_only_byte_rates_are_stored() {
-    let mut broker = Broker::start_with(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "9")]);
+async fn removing_quotas_that_are_not_set_succeeds() {
+    let broker = Broker::start();
     let socket = &mut broker.connect().await;
     let as_strimzi_does = [
         ("producer_byte_rate", Some(1e6)),
@@ -150,30 +150,8 @@ async fn below_feature_level_10_only_byte_rates_are_stored() {
     ];
     assert_eq!(alter(socket, EACH_USER, &as_strimzi_does).await, 0);
     assert_eq!(alter(socket, EACH_IP, &[(CONNECTION, None)]).await, 0);
-    let too_new = ErrorCode::UnsupportedVersion.code();
-    for (entity, key) in [
-        (EACH_USER, REQUEST),
-        (EACH_USER, MUTATION),
-        (EACH_IP, CONNECTION),
-    ] {
-        assert_eq!(alter(socket, entity, &[(key, Some(5.0))]).await, too_new);
-    }
-    let rate = [("max.connection.creation.rate", SET, Some("100"))];
-    assert_eq!(alter_or_try(socket, (4, ""), &rate, false).await.0, too_new);
     let stored = describe(socket, EACH_USER).await;
     assert_eq!(stored.as_deref(), Ok("producer_byte_rate=1000000"));
-
-    broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "0");
-    broker.kill_and_restart();
-    let set = async || {
-        alter(
-            &mut broker.connect().await,
-            EACH_USER,
-            &[(REQUEST, Some(5.0))],
-        )
-        .await
-    };
-    until_seen("the level has risen", set, |code| *code == 0).await;
 }
 
 #[tokio::test]

@@ -115,12 +115,9 @@ async fn no_user_ever_has_only_one_mechanism() {
 }
 
 #[tokio::test]
-async fn the_file_waits_for_its_feature_level_and_leaves_existing_topics() {
+async fn the_file_leaves_existing_topics() {
     let fixture = Fixture::new("topics = [{ name = 'wide', partitions = 1 }, { name = 'new' }]");
-    let mut environment = fixture.environment();
-    environment.push(("LOGD_NODE__FEATURE_LEVEL_MAX", "9".to_owned()));
-    let mut broker = Broker::start_with(&environment);
-    fixture.until_logged("not applied yet: this needs feature level 10", 1);
+    let mut broker = Broker::start();
     let admin = admin(broker.kafka);
     for name in ["wide", "undeclared"] {
         let topic = logd_client::NewTopic::new(name).partitions(2);
@@ -128,7 +125,9 @@ async fn the_file_waits_for_its_feature_level_and_leaves_existing_topics() {
     }
     assert_eq!(replication_factors(&admin).await.len(), 2);
 
-    broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "0");
+    for (name, value) in fixture.environment() {
+        broker.set(name, &value);
+    }
     broker.kill_and_restart();
     fixture.until_logged("skipped line 1: topic", 1);
     assert_eq!(replication_factors(&admin).await.len(), 3);

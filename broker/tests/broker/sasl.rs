@@ -101,31 +101,24 @@ async fn a_founder_that_ends_before_creating_the_first_users_does_so_at_its_next
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn at_level_9_plain_is_not_stored_and_a_cluster_in_use_takes_no_first_users() {
+async fn a_cluster_in_use_takes_no_first_users() {
     let pki = Pki::new();
     let mut settings = settings(&pki, "SCRAM-SHA-256");
     settings.extend([
         ("LOGD_AUTH__FIRST_USER_FILE", String::new()),
         ("LOGD_AUTH__REQUIRED", "false".into()),
         ("LOGD_AUTH__SUPER_USERS", "User:ANONYMOUS".into()),
-        ("LOGD_NODE__FEATURE_LEVEL_MAX", "9".into()),
     ]);
     let mut member = Broker::spawn_with(free_addresses(), "", &settings);
     member.wait();
     let admin = crate::secure_cluster::client(&[member.kafka], None).admin();
     let plain = BTreeMap::from([("auth.mechanisms".to_owned(), Some("PLAIN".to_owned()))]);
-    let refused = admin.alter_broker_settings(None, &plain, false).await;
-    let refused = refused.expect_err("too new").to_string();
-    assert!(refused.contains("feature level 10"), "{refused}");
     let topic = NewTopic::new("orders");
     admin.create_topic(&topic).await.expect("created");
 
     write_first_users(&pki, "");
     let first = pki.path("first").display().to_string();
-    member.set_all(&[
-        ("LOGD_NODE__FEATURE_LEVEL_MAX", "0"),
-        ("LOGD_AUTH__FIRST_USER_FILE", &first),
-    ]);
+    member.set_all(&[("LOGD_AUTH__FIRST_USER_FILE", &first)]);
     member.kill();
     member.restart();
     assert!(pki.was_said("ignoring auth.first_user_file"));

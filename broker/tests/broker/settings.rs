@@ -394,15 +394,3 @@ async fn what_one_broker_was_told_holds_on_all_of_them_and_on_those_that_were_aw
         until_seen("its own setting counts", answered, |c| *c == code).await;
     }
 }
-
-#[tokio::test]
-async fn a_setting_above_a_held_level_is_refused_with_the_hold() {
-    let broker = Broker::start_with(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "15")]);
-    let mut socket = broker.connect().await;
-    let change = [("logd.balance.repair_placement", SET, Some("false"))];
-    for validate_only in [true, false] {
-        let (code, why) = alter_or_try(&mut socket, (4, ""), &change, validate_only).await;
-        assert_eq!(code, ErrorCode::UnsupportedVersion.code(), "{why}");
-        assert!(why.contains("node.feature_level_max"), "{why}");
-    }
-}

@@ -7,9 +7,7 @@ use crate::secure_cluster::{code, operator, seeds, set};
 use logd::config::live::{Applies, SETTINGS};
 use logd_proto::api::encode_request;
 use logd_proto::message;
-use logd_proto::messages::{
-    ApiVersionsRequest, DescribeConfigsRequest, MetadataRequest, describe_configs_request,
-};
+use logd_proto::messages::{DescribeConfigsRequest, MetadataRequest, describe_configs_request};
 use logd_proto::rpc::admin::admin_client::AdminClient;
 use logd_proto::rpc::admin::{DescribeSearchRequest, HealthRequest};
 use std::collections::BTreeMap;
@@ -84,7 +82,7 @@ fn other_value(key: &str, current: &str) -> String {
         ("limits.max_connections", _) => "100",
         ("share.dead_letter_topic_prefix", _) => "failed.",
         ("topics.retention_bytes", _) => "1000000000",
-        ("log.level", _) => "info,openraft=off,logd::server=debug",
+        ("log.level", _) => "info,openraft=off,logd_kafka=debug",
         (_, "true") => "false",
         (_, "false") => "true",
         _ => match current.parse::<i64>() {
@@ -93,44 +91,6 @@ fn other_value(key: &str, current: &str) -> String {
         },
     };
     value.to_owned()
-}
-
-#[tokio::test]
-async fn a_held_feature_level_stays_when_the_controller_restarts() {
-    const STATIC_HOLD: &str = "LOGD_NODE__FEATURE_LEVEL_MAX";
-    let hold = async |broker: &Broker, level: &str| {
-        let change = [("logd.node.feature_level_max", SET, Some(level))];
-        let mut socket = broker.connect().await;
-        assert_eq!(
-            alter_or_try(&mut socket, (BROKER, ""), &change, false)
-                .await
-                .0,
-            0
-        );
-    };
-    let level = async |broker: &Broker| {
-        let request = message!(ApiVersionsRequest {
-            client_software_name: "a".into(),
-            client_software_version: "1".into()
-        });
-        let response = ask(&mut broker.connect().await, &request, 4).await;
-        let mut features = response.finalized_features.iter();
-        features
-            .find(|f| &*f.name == "logd.level")
-            .map(|f| f.max_version_level)
-    };
-    let mut broker = Broker::start_with(&[(STATIC_HOLD, "13")]);
-    hold(&broker, "13").await;
-    broker.set(STATIC_HOLD, "0");
-    broker.kill_and_restart();
-    assert_eq!(level(&broker).await, Some(13));
-    hold(&broker, "14").await;
-    until_seen(
-        "the level rises",
-        async || level(&broker).await,
-        |level| *level == Some(14),
-    )
-    .await;
 }
 
 #[tokio::test]

@@ -555,20 +555,9 @@ async fn a_group_id_belongs_to_one_kind_of_group() {
 }
 
 #[tokio::test]
-async fn share_groups_wait_for_feature_level_12_and_create_no_topic_before_their_use() {
-    let broker = Broker::start_with(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "11")]);
+async fn share_groups_create_no_topic_before_their_use() {
+    let broker = Broker::start();
     let mut admin = broker.connect().await;
-    assert_eq!(
-        heartbeat(&mut admin, &"a".into(), 0).await.error_code,
-        ErrorCode::UnsupportedVersion.code()
-    );
-    let setting = [("group.share.max.size", 0, Some("10"))];
-    assert!(
-        alter_or_try(&mut admin, (4, ""), &setting, false)
-            .await
-            .1
-            .contains("level 12")
-    );
     let topics = ask(&mut admin, &message!(MetadataRequest { topics: None }), 12)
         .await
         .topics;

@@ -363,41 +363,6 @@ async fn trap_12_readers_see_what_librdkafka_committed_also_after_a_broker_died(
 }
 
 #[tokio::test]
-async fn there_are_no_transactions_while_the_cluster_is_held_at_an_older_level() {
-    let broker = Broker::start_with(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "5")]);
-    topic(&broker).await;
-    let mut socket = broker.connect().await;
-    let hello = message!(ApiVersionsRequest {
-        client_software_name: "t".into(),
-        client_software_version: "1".into()
-    });
-    let agreed = ask(&mut socket, &hello, 3).await.finalized_features;
-    let agreed: Vec<&str> = agreed.iter().map(|feature| &*feature.name).collect();
-    assert_eq!(agreed, ["logd.level"]);
-
-    let find = message!(FindCoordinatorRequest {
-        key_type: 1,
-        coordinator_keys: vec!["t".into()]
-    });
-    let mut hand = Hand::of(broker.kafka, "t", (1, 0), Rules::Old).await;
-    let init = hand.init((-1, -1));
-    let codes = [
-        ask(&mut socket, &find, 4).await.coordinators[0].error_code,
-        ask(&mut socket, &init, 4).await.error_code,
-        hand.add(TOPIC, 0).await,
-        hand.end(true).await,
-        ask(&mut socket, &ListTransactionsRequest::default(), 0)
-            .await
-            .error_code,
-        {
-            let batch = hand.batch("x");
-            hand.produce(TOPIC, batch).await
-        },
-    ];
-    assert_eq!(codes, [ErrorCode::UnsupportedVersion.code(); 6]);
-}
-
-#[tokio::test]
 async fn trap_54_another_process_ends_the_transaction_of_one_that_died() {
     let broker = Broker::start();
     topic(&broker).await;

@@ -211,8 +211,8 @@ async fn announced(at: SocketAddr) -> Option<(i64, i16)> {
 async fn trap_52_who_has_seen_transactions_announced_sees_them_for_good() {
     let places = [free_addresses(), free_addresses(), free_addresses()];
     let seeds: Vec<String> = places.iter().map(|p| p[2].to_string()).collect();
-    let held = [("LOGD_NODE__FEATURE_LEVEL_MAX", "5")];
-    let start = |place| Broker::spawn_with(place, &seeds.join(","), &held);
+    let defaults: [(&str, &str); 0] = [];
+    let start = |place| Broker::spawn_with(place, &seeds.join(","), &defaults);
     let mut members = places.map(start);
     members.iter().for_each(Broker::wait);
     let look = async || members[0].brokers().await.len();
@@ -238,16 +238,6 @@ async fn trap_52_who_has_seen_transactions_announced_sees_them_for_good() {
         (newest.1, answers)
     });
 
-    let risen = message!(update_features_request::FeatureUpdateKey {
-        feature: "logd.level".into(),
-        max_version_level: 6
-    });
-    let request = message!(UpdateFeaturesRequest {
-        timeout_ms: 30_000,
-        feature_updates: vec![risen]
-    });
-    let answer = ask(&mut members[0].connect().await, &request, 1).await;
-    assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
     let all = async || join_all(addresses.map(announced)).await;
     let has = |told: &Option<(i64, i16)>| told.is_some_and(|(_, version)| version == 2);
     until_seen("all announce it", all, |told| told.iter().all(has)).await;

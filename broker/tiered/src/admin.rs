@@ -7,7 +7,7 @@ use crate::remote_partition::{RemotePartition, log_key};
 use crate::status::{cluster_status, local_status};
 use crate::{losses, metadata_backup, restore};
 use futures_util::future::OptionFuture;
-use logd_cluster::{FeatureLevel, QueryError, RemoteCommand};
+use logd_cluster::{QueryError, RemoteCommand};
 use logd_proto::rpc::backup_completeness::UploadState;
 use logd_proto::rpc::internal::backup::backup_server::Backup;
 use logd_proto::rpc::internal::backup::{self as api};
@@ -245,12 +245,7 @@ impl Backup for BackupService {
                 .partitions
                 .iter()
                 .find(|p| p.partition == partition)
-                // Older builds write no catalog for an empty partition.
-                .filter(|p| {
-                    p.remote_end > 0
-                        || (p.state() == UploadState::Current
-                            && view.features >= FeatureLevel::BACKUP_LOSSES)
-                })
+                .filter(|p| p.remote_end > 0 || p.state() == UploadState::Current)
                 .map(|p| p.remote_end);
         }
         match verify(

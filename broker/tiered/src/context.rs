@@ -9,8 +9,7 @@ use logd_base::config::live::DynamicConfig;
 use logd_base::config::replication::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
 use logd_base::config::topic::TopicConfig;
 use logd_cluster::{
-    BrokerQuery, Cluster, Command, CommandError, FeatureLevel, QUERY_RESPONSE_BYTES_MAX,
-    RemoteCommand, Topic,
+    BrokerQuery, Cluster, Command, CommandError, QUERY_RESPONSE_BYTES_MAX, RemoteCommand, Topic,
 };
 use logd_proto::rpc::internal::backup::backup_client::BackupClient;
 use logd_proto::rpc::internal::backup::{MetadataStatus, UploadMode};
@@ -101,8 +100,6 @@ impl TieredContext {
     /// The pinned probe, if this broker may write to the bucket.
     pub fn probe(&self) -> Result<u64> {
         let view = self.cluster.view();
-        view.require_level(FeatureLevel::TIERED_STORAGE)
-            .map_err(RemoteError::failed)?;
         match &view.remote.bucket {
             Some(pinned) if pinned.url == self.url.to_string() => Ok(pinned.probe),
             Some(pinned) => Err(RemoteError::Failed(format!(

@@ -2,7 +2,7 @@
 
 use crate::context::TieredContext;
 use crate::error::Result;
-use logd_cluster::{ClusterState, FeatureLevel, LossCause, RemoteCommand, RemoteLoss, TopicId};
+use logd_cluster::{ClusterState, LossCause, RemoteCommand, RemoteLoss, TopicId};
 use logd_proto::Uuid;
 use logd_proto::rpc::backup_completeness::DATA_LOSS;
 use logd_proto::rpc::internal::backup::{ErrorKind, StatusError};
@@ -19,7 +19,6 @@ pub fn loss(key: LogKey, cause: LossCause, offsets: &Range<i64>) -> RemoteLoss {
     }
 }
 
-/// Below the feature level, only the log and `backup verify` report a damaged object.
 pub async fn record(
     context: &TieredContext,
     key: LogKey,
@@ -35,7 +34,7 @@ pub async fn record(
         let mut known = view.remote.losses.range(new.of_same_partition());
         !known.any(|known| known.start <= new.start && new.end <= known.end)
     });
-    if new.is_empty() || view.features < FeatureLevel::BACKUP_LOSSES {
+    if new.is_empty() {
         return Ok(());
     }
     context.propose(RemoteCommand::RecordLosses(new)).await

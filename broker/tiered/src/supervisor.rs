@@ -6,7 +6,7 @@ use crate::controller::{MetadataUploader, TopicPurger};
 use crate::error::{RemoteError, Result};
 use crate::remote_partition::log_key;
 use crate::{losses, restore, status};
-use logd_cluster::{FeatureLevel, LossCause};
+use logd_cluster::LossCause;
 use logd_proto::Uuid;
 use logd_proto::rpc::internal::backup::UploadMode;
 use logd_replication::partition::Partition;
@@ -72,9 +72,6 @@ pub async fn run(context: Arc<TieredContext>, local_objects: Option<LocalObjectL
 
 fn wanted_tasks(context: &TieredContext) -> BTreeSet<TaskId> {
     let (view, mut wanted) = (context.cluster.view(), BTreeSet::new());
-    if view.features < FeatureLevel::TIERED_STORAGE {
-        return wanted;
-    }
     if context.cluster.metadata.is_controller() {
         wanted.extend([TaskId::BackUpMetadata, TaskId::PurgeTopics]);
     }

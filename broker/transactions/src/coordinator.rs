@@ -11,7 +11,6 @@ use crate::shard::{Message, Request, Settings, TransactionShard, TxnResponder};
 use crate::verification::{VerifyPartition, verdict};
 use futures_util::future::{BoxFuture, FutureExt};
 use logd_base::metrics;
-use logd_cluster::FeatureLevel;
 use logd_coordinator::{
     ClientAccess, CoordinatorError, Lease, Producer, RefusalPolicy, RegistrationError, Route,
     Runtime, Service, ServiceSpec, ShardFactory, StandbyPolicy, TopicInfo,
@@ -27,7 +26,6 @@ use tokio::time::{Instant, sleep};
 const SPEC: ServiceSpec = ServiceSpec {
     topic: TRANSACTIONS_TOPIC,
     partitions: |config| config.topics.transactions_partitions,
-    feature_level: FeatureLevel::TRANSACTIONS,
     client_access: ClientAccess::Readable,
     // Each transactional id has at most one write pending.
     on_refused_write: RefusalPolicy::FailBatch,

@@ -51,7 +51,7 @@ impl RoutedRequest for VerifyPartition {
     }
 }
 
-/// The peer messages of feature level 6.
+/// The peer messages of transactions.
 impl PeerCodec<Self, Verified> for VerifyPartition {
     fn route(_topic: &str) -> Route {
         Route::of(&Body::AskTransaction(rpc::AskTransaction::default()))

@@ -28,14 +28,6 @@ pub async fn fetch(operator: &mut Operator) -> Result<Option<api::DescribeLoadRe
     }
 }
 
-/// Explains why the response lacks the other brokers' load, if the feature level is the reason.
-pub fn level_notice(response: &api::DescribeLoadResponse) -> Option<String> {
-    let node = response.node_id;
-    (!response.gossip_enabled && response.brokers.len() > 1).then(|| {
-        format!("brokers share their load from feature level 9; until then broker {node} knows only its own")
-    })
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Load {
     age_ms: u64,

@@ -40,8 +40,6 @@ struct Snapshot {
     brokers: Vec<Row>,
     #[serde(flatten)]
     activity: Activity,
-    #[serde(skip)]
-    notice: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -53,7 +51,6 @@ struct Row {
 
 impl From<api::DescribeLoadResponse> for Snapshot {
     fn from(response: api::DescribeLoadResponse) -> Snapshot {
-        let notice = load::level_notice(&response);
         let rows = response.brokers.into_iter().map(|broker| Row {
             node_id: broker.node_id,
             alive: broker.alive,
@@ -64,7 +61,6 @@ impl From<api::DescribeLoadResponse> for Snapshot {
             gossip_enabled: response.gossip_enabled,
             brokers: rows.collect(),
             activity: Activity::default(),
-            notice,
         }
     }
 }
@@ -115,9 +111,6 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
             out.data(b"\n")?;
         }
         out.show(snapshot)?;
-        if let Some(notice) = snapshot.notice.as_ref().filter(|_| redraws || is_first) {
-            out.note(notice);
-        }
         if let Some(why) = &snapshot.activity.incomplete {
             out.warn(&format!("topics or groups are missing: {why}"));
         }

@@ -528,7 +528,7 @@ pub enum TransactionError {
     /// The cluster does not support `transaction.version` 2: it is too old or not fully upgraded.
     #[error(
         "the cluster does not support transaction.version 2, which this client requires: it needs Kafka 4.0 or \
-         later, or logd at feature level 6"
+         later, or logd"
     )]
     Unsupported,
     /// The transaction coordinator returned an error code.

@@ -284,11 +284,6 @@ fn what_is_intact_is_restored_and_the_loss_is_reported_until_it_is_acknowledged(
     fs::write(&first, "truncated").expect("a file");
     fs::remove_dir_all(first.ancestors().nth(3).expect("the topic").join("1")).expect("a folder");
 
-    let held = broker_at(&folder, &[("node.feature_level_max", "14")]);
-    run(&held, "cluster restore --accept-data-loss")
-        .code(1)
-        .says("level 15");
-    drop(held);
     let broker = broker_at(&folder, &[]);
     run(&broker, "cluster restore")
         .code(1)
@@ -463,16 +458,10 @@ fn a_topic_that_a_restore_left_behind_is_a_loss_until_it_is_restored_or_acknowle
         serde_json::from_value(errors).expect("texts")
     };
 
-    // Brokers of the previous release could not store the loss.
-    let held = broker_at(&folder, &[("node.feature_level_max", "15")]);
-    run(&held, &restore)
+    let broker = broker_at(&folder, &[]);
+    run(&broker, &restore)
         .code(0)
         .says("not in the backup's metadata");
-    assert!(errors(&held).is_empty());
-    drop(held);
-
-    let broker = broker_at(&folder, &[]);
-    run(&broker, &restore).code(0);
     let losses = errors(&broker);
     assert_eq!(losses.len(), 2, "{losses:?}");
     let remedy = losses[0].split('`').nth(1).expect("a command");

@@ -239,12 +239,9 @@ fn unread_records_before_the_links_start_are_a_loss_while_the_source_has_them() 
 }
 
 #[test]
-fn a_loss_that_is_only_in_memory_survives_a_panic_of_the_mirroring_task() {
+fn a_loss_survives_a_panic_of_the_mirroring_task() {
     let (folder, _source, _) = brokers();
-    let mut target = Broker::with(&[
-        ("mirror.config_dir", folder.path().to_str().expect("UTF-8")),
-        ("node.feature_level_max", "14"),
-    ]);
+    let mut target = Broker::with(&[("mirror.config_dir", folder.path().to_str().expect("UTF-8"))]);
     run(&target, "mirror create old").code(0);
     wait_for_end(&target, 3);
     target.run_with(&["produce", "orders"], "x\n").code(1);

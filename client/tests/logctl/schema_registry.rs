@@ -324,17 +324,6 @@ fn plain_values_for_a_topic_with_a_schema_need_a_choice() {
 }
 
 #[test]
-fn adoption_fails_at_once_under_a_held_level() {
-    let broker = &Broker::with(&[
-        ("schema_registry.listen", "127.0.0.1:0"),
-        ("node.feature_level_max", "16"),
-    ]);
-    for line in ["adopt --execute", "list"] {
-        schema(broker, line).code(1).says("feature level 17");
-    }
-}
-
-#[test]
 fn declared_subjects_are_planned_applied_and_exported() {
     let (broker, copy, directory) = (&start(), &start(), tempfile::tempdir().unwrap());
     let path = |name: &str| directory.path().join(name).display().to_string();

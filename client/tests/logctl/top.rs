@@ -87,23 +87,6 @@ fn any_broker_shows_the_load_of_all_through_failures() {
 }
 
 #[test]
-fn load_is_shared_from_feature_level_9() {
-    let mut cluster = Cluster::new();
-    cluster.settings.push(("LOGD_NODE__FEATURE_LEVEL_MAX", "8"));
-    cluster.up(&["-n", "3"]).code(0);
-    let top = top_until(&cluster, 1, |rows| {
-        rows.len() == 3 && count(rows, |row| row["load"].is_object()) == 1
-    });
-    assert_eq!(top["gossip_enabled"], false);
-    for line in [&["top", "--once"][..], &["node", "list"]] {
-        ask(&cluster, 1, line).code(0).says("feature level 9");
-    }
-    let raise = ["cluster", "config", "set", "node.feature_level_max=9"];
-    cluster.run(&raise).code(0);
-    top_until(&cluster, 1, all_current);
-}
-
-#[test]
 fn in_a_pipe_top_prints_plain_tables_until_the_reader_leaves() {
     let broker = Broker::start();
     let mut top = broker.spawn(&["top", "--timeout", "3m"]);

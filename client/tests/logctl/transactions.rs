@@ -336,20 +336,3 @@ fn a_transaction_without_records_and_offsets_is_committed() {
         transaction.commit().await.expect("there is nothing to do");
     });
 }
-
-#[test]
-fn a_cluster_that_is_held_at_an_older_level_says_so() {
-    let broker = Broker::with(&[("node.feature_level_max", "5")]);
-    let refused = wait_for(async {
-        let producer = client(&broker).await.producer().transactional("till");
-        producer.build().await.expect_err("no transactions yet")
-    });
-    assert!(
-        matches!(refused, TransactionError::Unsupported),
-        "{refused}"
-    );
-    broker
-        .run(&["txn", "list"])
-        .code(1)
-        .says("UNSUPPORTED_VERSION");
-}

@@ -196,9 +196,6 @@ pub(super) async fn load(
         (row.id, row.alive) = (entry.node_id, entry.alive);
         row.load = entry.load.as_ref().map(|s| Load::new(s, entry.alive));
     }
-    if load.is_some_and(|load| !load.gossip_enabled) && rows.len() > 1 {
-        notices.warn("Below feature level 9, a broker knows only its own load.");
-    }
     let summary = cluster.map(|cluster| ClusterSummary {
         controller: cluster.controller.filter(|_| has_controller),
         metadata_term: Some(cluster.metadata_term).filter(|term| *term > 0 && has_controller),

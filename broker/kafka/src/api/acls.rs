@@ -112,8 +112,7 @@ fn by_resource<'a>(acls: impl Iterator<Item = &'a Acl>) -> Vec<DescribeAclsResou
     resources
 }
 
-/// The good ones are created together, whatever the others are. If one needs a higher feature level, none is created: it
-/// may be the deny that limits the others.
+/// The good ones are created together, whatever the others are.
 pub async fn create(
     services: Arc<Services>,
     context: Context,

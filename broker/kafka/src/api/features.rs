@@ -1,8 +1,6 @@
 //! The cluster's feature level, as Kafka's clients and `kafka-features.sh` see it: the feature `logd.level`, and with it
 //! those of Kafka's that clients may rely on.
 //!
-//! Promise: a feature of Kafka's is announced by all brokers or by none, as its level is the cluster's. A client that saw it at one
-//! broker and not at the next would fail.
 //! Not here: when the level rises by itself (`cluster`).
 
 use super::{Context, Services, errors};
@@ -28,12 +26,12 @@ const TRANSACTION_VERSION: &str = "transaction.version";
 /// Tools such as Kafbat UI read Kafka's release from it, and offer less if it is missing. Level 30 is 4.3-IV0.
 const METADATA_VERSION: &str = "metadata.version";
 
-/// Kafka's features: each has one version, from a feature level on.
-const KAFKA_FEATURES: [(&str, i16, FeatureLevel); 4] = [
-    (METADATA_VERSION, 30, FeatureLevel::METADATA_VERSION),
-    (TRANSACTION_VERSION, 2, FeatureLevel::TRANSACTIONS),
-    ("group.version", 1, FeatureLevel::CONSUMER_PROTOCOL),
-    ("share.version", 2, FeatureLevel::SHARE_GROUPS),
+/// Kafka's features, each with its only version.
+const KAFKA_FEATURES: [(&str, i16); 4] = [
+    (METADATA_VERSION, 30),
+    (TRANSACTION_VERSION, 2),
+    ("group.version", 1),
+    ("share.version", 2),
 ];
 
 /// Clients of older versions cannot read a feature whose lowest level is 0.
@@ -66,10 +64,7 @@ pub(super) fn announce(view: &ClusterState, version: i16, response: &mut ApiVers
         min_version_level: level,
         max_version_level: level
     })];
-    for (name, finalized, _) in KAFKA_FEATURES
-        .into_iter()
-        .filter(|(.., since)| *since <= view.features)
-    {
+    for (name, finalized) in KAFKA_FEATURES {
         // Kafka has no metadata.version 0.
         let min_version = match name {
             METADATA_VERSION => finalized,
@@ -130,15 +125,13 @@ type Refused = (ErrorCode, String);
 /// The level that the cluster is to rise to, if it is not there yet.
 fn decide(view: &ClusterState, wanted: &FeatureUpdateKey) -> Result<Option<FeatureLevel>, Refused> {
     let refused = |why: String| Err((ErrorCode::InvalidUpdateVersion, why));
-    if let Some((name, finalized, since)) = KAFKA_FEATURES
+    if let Some((name, finalized)) = KAFKA_FEATURES
         .into_iter()
-        .find(|(name, ..)| **name == *wanted.feature)
+        .find(|(name, _)| **name == *wanted.feature)
     {
-        return match since <= view.features && wanted.max_version_level == finalized {
+        return match wanted.max_version_level == finalized {
             true => Ok(None),
-            false => refused(format!(
-                "{name} is {finalized} from {NAME} {since} on, and never anything else"
-            )),
+            false => refused(format!("{name} is always {finalized}")),
         };
     }
     if *wanted.feature != *NAME {
@@ -236,8 +229,6 @@ mod tests {
                 ErrorCode::InvalidUpdateVersion
             );
         }
-        assert!(decide(&view, &wanted(TRANSACTION_VERSION, 2)).is_err());
-        view.features = FeatureLevel::TRANSACTIONS;
         assert_eq!(decide(&view, &wanted(TRANSACTION_VERSION, 2)), Ok(None));
         assert!(decide(&view, &wanted(TRANSACTION_VERSION, 1)).is_err());
         let (_, why) = decide(&view, &wanted("kraft.version", 1)).unwrap_err();
@@ -245,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_metadata_version_is_announced_once_every_broker_does_so_and_cannot_be_changed() {
+    fn the_metadata_version_is_announced_and_cannot_be_changed() {
         let announced = |view: &ClusterState| {
             let mut response = ApiVersionsResponse::default();
             announce(view, 3, &mut response);
@@ -257,10 +248,7 @@ mod tests {
             let ranges = all.filter(|(name, ..)| name.as_str() == METADATA_VERSION);
             Vec::from_iter(ranges.map(|(_, min, max)| (min, max)))
         };
-        let mut view = ClusterState::default();
-        view.features = FeatureLevel::new(16);
-        assert_eq!(announced(&view), []);
-        view.features = FeatureLevel::METADATA_VERSION;
+        let view = ClusterState::default();
         assert_eq!(announced(&view), [(30, 30); 2]);
         let is_accepted = |level| decide(&view, &wanted(METADATA_VERSION, level)).is_ok();
         assert_eq!([29, 30, 31].map(is_accepted), [false, true, false]);

@@ -1,7 +1,6 @@
 //! FindCoordinator: which broker owns a group, or a transactional id.
 
 use super::leaders::LeaderLookup;
-use super::level::admitted;
 use super::{Context, Services, errors};
 use logd_base::access::{Operation, Resource};
 use logd_coordinator::TopicInfo;
@@ -121,10 +120,7 @@ type StateTopic = Result<TopicInfo, (ErrorCode, String)>;
 async fn state_topic(services: &Services, key_type: i8) -> StateTopic {
     let topic = match key_type {
         GROUP => services.groups.ensure_topic().await,
-        TRANSACTION => {
-            admitted(services)?;
-            services.transactions.ensure_topic().await
-        }
+        TRANSACTION => services.transactions.ensure_topic().await,
         _ => {
             let why = format!("there is no coordinator of type {key_type}");
             return Err((ErrorCode::InvalidRequest, why));

@@ -23,7 +23,6 @@ mod groups;
 mod leader_epoch;
 mod leader_probe;
 mod leaders;
-mod level;
 mod list_offsets;
 mod log_dirs;
 mod metadata;

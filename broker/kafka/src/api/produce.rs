@@ -5,7 +5,6 @@ mod check;
 mod commits;
 mod error;
 
-use super::level::admitted;
 use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use super::{Answer, Answering, Context, Services, throttle};
 use bytes::Bytes;
@@ -277,7 +276,7 @@ async fn queue(
             .quirks
             .retry_behavior(version, context.client_id.as_deref()),
     };
-    let transaction = of_transaction(services, transactional_id, &batch.header)?;
+    let transaction = of_transaction(transactional_id, &batch.header)?;
     let transaction = transaction.map(|of| in_transaction(services, &partition, of, version));
     let appending = partition
         .writer()
@@ -358,7 +357,6 @@ fn detached(batch: Bytes, request_bytes: usize) -> Bytes {
 
 /// The transactional id and the producer of a batch that belongs to a transaction.
 fn of_transaction<'a>(
-    services: &Services,
     id: Option<&'a StrBytes>,
     batch: &BatchHeader,
 ) -> Result<Option<(&'a StrBytes, Producer)>, ProduceError> {
@@ -376,7 +374,6 @@ fn of_transaction<'a>(
         let why = "transactional records need a producer id and a sequence number";
         return Err(ProduceError::new(ErrorCode::InvalidRecord, why));
     }
-    admitted(services).map_err(|(code, why)| ProduceError::new(code, &why))?;
     let producer = (batch.producer_id, batch.producer_epoch);
     Ok(Some((id, producer)))
 }

@@ -8,7 +8,6 @@ use logd_base::access::{
     CONNECTION_RATE, CONSUMED, Entity, MUTATION_RATE, Operation, PRODUCED, QuotaChange,
     REQUEST_PERCENTAGE, Resource, Who,
 };
-use logd_cluster::{ClusterState, Command, FeatureLevel};
 use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use logd_proto::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
@@ -168,9 +167,8 @@ pub async fn alter(
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let allowed = services.may(&context, Operation::AlterConfigs, Resource::CLUSTER);
-    let view = services.cluster.view();
     let asked = request.entries.iter().map(|entry| match allowed {
-        true => storable_changes(&view, entry),
+        true => changes(entry).map_err(|why| (ErrorCode::InvalidRequest, why)),
         false => {
             let why = errors::needed_on_cluster(Operation::AlterConfigs);
             Err((ErrorCode::ClusterAuthorizationFailed, why))
@@ -226,27 +224,6 @@ fn told(change: &QuotaChange) -> String {
         Some(limit) => format!("set {key} of {whose} to {limit}"),
         None => format!("deleted {key} of {whose}"),
     }
-}
-
-/// An entry's changes, if the cluster's feature level permits them.
-fn storable_changes(
-    view: &ClusterState,
-    entry: &EntryData,
-) -> Result<Vec<QuotaChange>, (ErrorCode, String)> {
-    let mut changes = changes(entry).map_err(|why| (ErrorCode::InvalidRequest, why))?;
-    if view.features >= FeatureLevel::ALL_QUOTAS {
-        return Ok(changes);
-    }
-    // No newer quota exists at this level, so there is none to remove.
-    changes.retain(|change| change.is_byte_rate() || change.limit.is_some());
-    if !changes.iter().all(QuotaChange::is_byte_rate) {
-        let command = Command::AlterQuotas {
-            changes: changes.clone(),
-        };
-        let admitted = view.admits(&command);
-        admitted.map_err(|why| (ErrorCode::UnsupportedVersion, why.to_string()))?;
-    }
-    Ok(changes)
 }
 
 fn changes(entry: &EntryData) -> Result<Vec<QuotaChange>, String> {

@@ -9,9 +9,8 @@ pub(super) use membership::{describe, heartbeat, state_name};
 pub(super) use offsets::{alter_offsets, delete_offsets, describe_offsets};
 
 use super::errors::{self, told};
-use super::{Context, Services, groups, level};
+use super::{Context, Services, groups};
 use logd_base::access::{Kind, Operation, Resource};
-use logd_cluster::FeatureLevel;
 use logd_proto::{ErrorCode, StrBytes};
 use logd_share::ShareError;
 
@@ -47,8 +46,7 @@ fn admit(
     if !services.may(context, operation, Resource::group(group)) {
         return Err(errors::denied(Kind::Group).into());
     }
-    let at_level = level::require(services, FeatureLevel::SHARE_GROUPS);
-    at_level.map_err(|(code, why)| ShareError::new(code, why))
+    Ok(())
 }
 
 /// Runs an operation that may create its group. It is allowed to only if no consumer group has the id.

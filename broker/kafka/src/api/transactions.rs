@@ -14,7 +14,6 @@ pub use overview::{describe, list};
 pub use partitions::add_partitions;
 
 use super::errors::told;
-use super::level::admitted;
 use super::{Context, Services};
 use logd_base::access::{Operation, Resource};
 use logd_coordinator::Producer;
@@ -35,7 +34,6 @@ fn allowed(services: &Services, context: &Context, id: &str) -> Result<(), Error
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    admitted(services).map_err(|(code, _)| code)?;
     match services.may(context, Operation::Write, Resource::transactional_id(id)) {
         true => Ok(()),
         false => Err(ErrorCode::TransactionalIdAuthorizationFailed),

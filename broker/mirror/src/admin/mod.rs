@@ -10,8 +10,8 @@ mod verify;
 
 use crate::context::{MirrorContext, check_name, find_link};
 use crate::filter::LinkFilter;
-use crate::status::{cluster_status, status_for_peer};
-use logd_cluster::{FeatureLevel, LinkOptions, MirrorCommand, MirrorLink, QueryError};
+use crate::status::{cluster_status, local_status};
+use logd_cluster::{LinkOptions, MirrorCommand, MirrorLink, QueryError};
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::internal::mirror::mirror_server::Mirror;
 use logd_proto::rpc::internal::mirror::{self as api, LinkSpec, SourceCluster};
@@ -137,8 +137,6 @@ impl Mirror for MirrorAdmin {
         let options = options(&spec)?;
         context.cluster.metadata.catch_up().await;
         let view = context.cluster.view();
-        view.require_level(FeatureLevel::MIRRORING)
-            .map_err(|why| Status::failed_precondition(why.to_string()))?;
         if find_link(&view, &spec.name).is_ok_and(|link| link.options != options) {
             return Err(Status::already_exists(format!(
                 "link {} exists with other options: use `logctl mirror alter`",
@@ -218,7 +216,7 @@ impl Mirror for MirrorAdmin {
         }
         Ok(Response::new(match !request.local && has_links() {
             true => cluster_status(&context, &request.link).await,
-            false => status_for_peer(&context, &request.link),
+            false => local_status(&context, &request.link),
         }))
     }
 

@@ -55,12 +55,12 @@ impl StatusRefresh<'_> {
         status
             .findings
             .retain(|finding| finding.outlasts_refresh(&self.topics));
-        // Only the controller knows of offset conflicts. Below feature level 15, any broker may be the only one to know of a loss.
+        // Only the controller knows of offset conflicts.
         let controller = self.context.cluster.metadata.controller_id();
         let needed = status
             .unreported_brokers
             .iter()
-            .filter(|node| !self.context.stores_losses() || Some(**node) == controller);
+            .filter(|node| Some(**node) == controller);
         status.errors = needed
             .map(|node| format!("broker {node}: its status is unknown"))
             .chain(

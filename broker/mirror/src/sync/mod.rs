@@ -7,7 +7,6 @@ mod ownership;
 mod settings;
 mod topics;
 
-pub use backlogs::SHARE_DRAINING;
 pub use bounds::{missing_prefixes, source_ends, stranded_records};
 pub use offsets::{OffsetSync, RoundPurpose, is_share_group, local_positions};
 pub use topics::{TopicSync, absence, finding};

@@ -425,12 +425,8 @@ impl GroupCopier<'_> {
                 || known.is_none_or(|(at, owner)| at != wanted || *owner == OffsetOwner::Group)
         });
         if !commits.is_empty() {
-            let epoch = if self.context.stores_losses() {
-                COPIED_OFFSET_EPOCH
-            } else {
-                -1
-            };
-            match raw::set_group_offsets(&self.context.local.client, name, &commits, epoch).await {
+            let client = &self.context.local.client;
+            match raw::set_group_offsets(client, name, &commits, COPIED_OFFSET_EPOCH).await {
                 Err(error) if error.kafka_code() == Some(ErrorCode::UnknownMemberId) => {
                     report.status.is_active_here = true;
                     report.add(

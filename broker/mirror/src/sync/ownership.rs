@@ -7,7 +7,7 @@ use logd_cluster::COPIED_OFFSET_EPOCH;
 pub enum OffsetOwner {
     Link,
     Group,
-    /// Below feature level 15, a link's commit looks like that of a client without leader epochs.
+    /// In a topic that was mirrored before links marked their commits, a link's commit looks like that of a client without leader epochs.
     Unknown,
 }
 

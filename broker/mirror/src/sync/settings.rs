@@ -2,10 +2,10 @@
 
 use crate::error::{MirrorError, Result};
 use logd_base::config::topic::{
-    TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_DIFFERENCE, TopicConfig, since,
+    TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_DIFFERENCE, TopicConfig,
 };
 use logd_client_core::TopicSetting;
-use logd_cluster::{FeatureLevel, Topic};
+use logd_cluster::Topic;
 use logd_proto::collect::CollectBTree;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,13 +54,9 @@ pub struct MirrorSettings {
 }
 
 impl MirrorSettings {
-    /// A setting that needs a higher feature level than `level` is omitted, so that the topic is mirrored nevertheless.
-    pub fn of(mut source: Vec<TopicSetting>, level: FeatureLevel) -> Result<Self> {
-        let is_supported = |name: &str, value: &str| since(name, value) <= level.number();
+    pub fn of(mut source: Vec<TopicSetting>) -> Result<Self> {
         let has_difference = source.iter().any(|setting| {
-            let value = setting.value.as_deref().filter(|_| setting.is_own);
-            setting.name == TIMESTAMP_DIFFERENCE
-                && value.is_some_and(|v| is_supported(&setting.name, v))
+            setting.name == TIMESTAMP_DIFFERENCE && setting.is_own && setting.value.is_some()
         });
         // Kafka 3 shows its successors as unlimited while it applies. As overrides they would hide it.
         source.retain(|setting| {
@@ -90,10 +86,9 @@ impl MirrorSettings {
             match TopicConfig::parse(&[(name.clone(), value.clone())].into()) {
                 Err(error) if is_essential => return Err(MirrorError::retriable(error)),
                 Ok(_)
-                    if is_supported(&name, &value)
-                        && !CLUSTER_SPECIFIC
-                            .iter()
-                            .any(|prefix| name.starts_with(prefix)) =>
+                    if !CLUSTER_SPECIFIC
+                        .iter()
+                        .any(|prefix| name.starts_with(prefix)) =>
                 {
                     drop(settings.copied.insert(name, value))
                 }
@@ -101,16 +96,6 @@ impl MirrorSettings {
             }
         }
         Ok(settings)
-    }
-
-    /// What the metadata stores as copied. Release 0.1.1 would take a stored default for an override that the source has
-    /// removed, and delete the local one.
-    pub fn stored(&self, level: FeatureLevel) -> BTreeMap<String, String> {
-        let mut stored = self.copied.clone();
-        stored.retain(|name, _| {
-            level >= FeatureLevel::MIRRORED_DEFAULTS || !self.defaults.contains(name)
-        });
-        stored
     }
 
     /// A resync keeps the changes that were made here, such as tiering.
@@ -200,12 +185,12 @@ mod tests {
             setting(TIMESTAMP_BEFORE, 20, true),
             setting(TIMESTAMP_DIFFERENCE, 10, true),
         ];
-        let limits = |level| {
-            let settings = MirrorSettings::of(source.clone(), FeatureLevel::new(level)).unwrap();
-            let config = TopicConfig::parse(&settings.copied).unwrap();
-            (config.timestamp_min(100), config.timestamp_max(100))
-        };
-        assert_eq!([16, 17].map(limits), [(80, i64::MAX), (80, 110)]);
+        let settings = MirrorSettings::of(source).unwrap();
+        let config = TopicConfig::parse(&settings.copied).unwrap();
+        assert_eq!(
+            (config.timestamp_min(100), config.timestamp_max(100)),
+            (80, 110)
+        );
     }
 
     #[test]
@@ -222,14 +207,11 @@ mod tests {
         assert_eq!(source.changes_since(&none, &none).len(), 1);
         assert_eq!(source.changes_since(&none, &with("2")).len(), 0);
         assert_eq!(source.changes_since(&with("3"), &with("2")).len(), 1);
-        assert_eq!(source.stored(FeatureLevel::MIRRORING), none);
-        assert_eq!(source.stored(FeatureLevel::MIRRORED_DEFAULTS), with("1"));
 
         let overridden = MirrorSettings {
             defaults: BTreeSet::new(),
             ..source
         };
         assert_eq!(overridden.changes_since(&none, &with("2")).len(), 1);
-        assert_eq!(overridden.stored(FeatureLevel::MIRRORING), with("1"));
     }
 }

@@ -144,7 +144,7 @@ impl TopicSync<'_> {
 
     async fn settings(&self, name: &str, findings: &mut Vec<Finding>) -> Result<MirrorSettings> {
         let source = Box::pin(self.source.client.admin().topic_settings(name)).await?;
-        let settings = MirrorSettings::of(source, self.context.cluster.view().features)?;
+        let settings = MirrorSettings::of(source)?;
         if !settings.omitted.is_empty() {
             findings.push(finding(
                 false,
@@ -186,22 +186,18 @@ impl TopicSync<'_> {
             config: settings.for_new_topic(replaces),
             ..NewTopic::default()
         };
-        let marks_offsets = self.context.stores_losses();
-        let first_offsets = match marks_offsets {
-            // An offline partition must not keep the others from being mirrored.
-            true => self
-                .first_offsets(name, source, options, &settings)
-                .await
-                .unwrap_or_default(),
-            false => Vec::new(),
-        };
+        // An offline partition must not keep the others from being mirrored.
+        let first_offsets = self
+            .first_offsets(name, source, options, &settings)
+            .await
+            .unwrap_or_default();
         let mirror = MirrorTopic {
             link: self.link.to_owned(),
             source_id: TopicId(source.id),
             state: self.initial_state(),
             created_ms: now_ms(),
-            settings: settings.stored(self.context.cluster.view().features),
-            marks_offsets,
+            settings: settings.copied,
+            marks_offsets: true,
             first_offsets,
             losses: Vec::new(),
         };
@@ -337,8 +333,8 @@ impl TopicSync<'_> {
                 .await?;
             Box::pin(admin.alter_topic_settings(&topic.name, &changes, false)).await?;
         }
-        let stored = settings.stored(self.context.cluster.view().features);
-        self.store_settings(topic, &recorded, &stored).await
+        self.store_settings(topic, &recorded, &settings.copied)
+            .await
     }
 
     async fn store_settings(

@@ -14,7 +14,7 @@ use crate::messages::Response;
 use crate::shard::SPEC;
 use crate::spellings::SpellingCache;
 use futures_util::future::BoxFuture;
-use logd_cluster::{Alteration, Command, ConfigChange, FeatureLevel, Topic, TopicId};
+use logd_cluster::{Alteration, Command, ConfigChange, Topic, TopicId};
 use logd_coordinator::{CoordinatorError, PeerCodec, ProtobufCodec, StateLog};
 use logd_proto::rpc::peer::envelope::Body;
 use review::{Findings, Severity};
@@ -33,7 +33,7 @@ const WORK_TIME_MAX: Duration = ADOPTION_TIMEOUT.saturating_sub(Duration::from_s
 /// The topic keeps this setting, because adoption must not weaken durability.
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// A format between brokers, from feature level 17.
+/// A format between brokers.
 #[derive(Clone, Copy, prost::Message)]
 pub struct AdoptionRequest {
     /// Otherwise it only reports.
@@ -41,7 +41,7 @@ pub struct AdoptionRequest {
     pub execute: bool,
     #[prost(bool, tag = "2")]
     pub force: bool,
-    /// Whether an unfinished review is answered with its progress instead of an error. From feature level 18.
+    /// Whether an unfinished review is answered with its progress instead of an error.
     #[prost(bool, tag = "3")]
     pub reports_progress: bool,
 }
@@ -68,8 +68,7 @@ impl TopicAdopter {
     }
 
     /// Returns the report.
-    pub async fn adopt(&self, mut request: AdoptionRequest) -> Result<Response> {
-        request.reports_progress &= self.client.has_level(FeatureLevel::SCHEMA_ADOPTION);
+    pub async fn adopt(&self, request: AdoptionRequest) -> Result<Response> {
         let host = self.client.service.host();
         let leader = host
             .leader(self.topic().await?.id, 0)
@@ -152,16 +151,7 @@ impl TopicAdopter {
         let mut findings = Findings::default();
         if !was_adopted {
             findings = topic_findings(topic);
-            let level = self
-                .client
-                .cluster
-                .view()
-                .require_level(FeatureLevel::SCHEMA_ADOPTION);
             let reviewed = worker.run(move |review| {
-                if let (true, Err(why)) = (review.has_empty_values(), level) {
-                    let message = format!("the topic has Karapace's deletions, and {why}");
-                    findings.add("feature_level", Severity::Error, &message);
-                }
                 review.find(&mut findings);
                 findings
             });

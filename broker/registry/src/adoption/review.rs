@@ -141,10 +141,6 @@ impl AdoptionReview {
         ])
     }
 
-    pub fn has_empty_values(&self) -> bool {
-        !self.emptied.is_empty()
-    }
-
     /// All versions must be parsed.
     pub fn find(&self, findings: &mut Findings) {
         let state = &self.state;

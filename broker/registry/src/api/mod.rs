@@ -37,10 +37,6 @@ pub fn to_response(result: Result<Bytes>) -> (u16, Bytes) {
             let json = object(vec![
                 ("error_code", error.code.into()),
                 ("message", error.message.as_str().into()),
-                (
-                    "needs_operator",
-                    error.needs_operator.then_some(true).into(),
-                ),
             ]);
             (error.status(), context::json_body(&json))
         }

@@ -9,7 +9,6 @@ use crate::limits::REQUEST_TIMEOUT;
 use crate::messages::{IndexKey, Operation, Scan, SchemaVersion};
 use bytes::Bytes;
 use logd_base::access::Operation::Read;
-use logd_cluster::FeatureLevel;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,10 +27,9 @@ async fn schema_json(context: &RequestContext, version: &SchemaVersion) -> Resul
         SchemaDefinition::from_json(&record).map_err(|why| version.unreadable(&why))?;
 
     let mut json = definition.to_json();
-    // An older coordinator would not find the schema by its stored GUID.
-    let stored = stored_guid(&record)
-        .filter(|_| context.api.client.has_level(FeatureLevel::SCHEMA_ADOPTION));
-    json["guid"] = stored.unwrap_or_else(|| definition.guid()).into();
+    json["guid"] = stored_guid(&record)
+        .unwrap_or_else(|| definition.guid())
+        .into();
     let parser = &context.api.parser;
     match context.query.format() {
         OutputFormat::Serialized => {

@@ -1,7 +1,7 @@
 //! The store's two internal topics.
 
 use crate::store::{StoreError, StoreResult};
-use logd_cluster::{Cluster, FeatureLevel};
+use logd_cluster::Cluster;
 use logd_coordinator::{ClientAccess, Host, RefusalPolicy, ServiceSpec, StandbyPolicy, TopicInfo};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,6 @@ pub const DATA_TOPIC: &str = logd_replication::partition::OBJECT_DATA_TOPIC;
 pub(super) const INDEX: ServiceSpec = ServiceSpec {
     topic: INDEX_TOPIC,
     partitions: |_| 4,
-    feature_level: FeatureLevel::OBJECTS,
     client_access: ClientAccess::Private,
     on_refused_write: RefusalPolicy::FailAllPending,
     backlog_max: 4096,

@@ -28,25 +28,6 @@ async fn a_new_cluster_has_the_console_on_every_broker_and_after_a_restart() {
 }
 
 #[tokio::test]
-async fn neither_an_upgraded_cluster_nor_a_broker_that_joins_it_has_the_console_by_default() {
-    let held = [("LOGD_NODE__FEATURE_LEVEL_MAX", "9")];
-    let mut first = Broker::spawn_with(free_addresses(), "", &held);
-    first.wait();
-    first.kill();
-    first.set_all(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "0")]);
-    first.restart();
-    let mut second = Broker::join(free_addresses(), &[first.rpc]);
-    assert_eq!(overview_status(first.admin).await, 404);
-    assert_eq!(overview_status(second.admin).await, 404);
-    let html = Browser::of(first.admin).await.with("Accept", "text/html");
-    assert_eq!(html.get("/").await.status, 404);
-    second.kill();
-    second.set_all(&[("LOGD_CONSOLE__ENABLE", "true")]);
-    second.restart();
-    assert_eq!(overview_status(second.admin).await, 200);
-}
-
-#[tokio::test]
 async fn beyond_loopback_the_console_needs_its_setting_the_token_and_a_login() {
     let [kafka, admin, rpc] = free_addresses();
     let everywhere = SocketAddr::from(([0, 0, 0, 0], admin.port()));

@@ -4,7 +4,6 @@ use super::browser::{Browser, Page};
 use crate::common::{Broker, free_addresses, until_seen};
 use crate::secure_cluster::client;
 use logd_client::Record;
-use std::collections::BTreeMap;
 
 const VALUE: &str = "/console/topics/orders/records/0/0/value";
 
@@ -50,23 +49,6 @@ async fn other_brokers_are_reached_without_their_listeners_and_across_a_restart(
     second.set_all(&[("LOGD_KAFKA__ADVERTISE", "127.0.0.1:1")]);
     second.restart();
     assert!(until_readable(&browser).await.body == value);
-}
-
-#[tokio::test]
-async fn nothing_is_relayed_below_feature_level_10() {
-    let settings = [
-        ("LOGD_NODE__FEATURE_LEVEL_MAX", "9"),
-        ("LOGD_CONSOLE__ENABLE", "true"),
-    ];
-    let [first, _second] = two_brokers(&settings, "relayed").await;
-    let browser = Browser::of(first.admin).await;
-    assert_eq!(browser.get(VALUE).await.status, 503);
-    let key = "logd.node.feature_level_max".to_owned();
-    let lifted = BTreeMap::from([(key, Some("0".to_owned()))]);
-    let admin = client(&[first.kafka], None).admin();
-    let altered = admin.alter_broker_settings(None, &lifted, false).await;
-    altered.expect("the limit is lifted");
-    assert_eq!(until_readable(&browser).await.body, "relayed");
 }
 
 #[tokio::test]

@@ -5,14 +5,8 @@ use crate::common::requests::*;
 use logd_proto::ErrorCode;
 use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
 
-/// Held at 14, and the build's.
-const LEVELS: [&str; 2] = ["14", "0"];
-
-async fn linked(source: &Broker, level: &str) -> Target {
-    let settings = [
-        ("LOGD_NODE__FEATURE_LEVEL_MAX", level),
-        ("LOGD_STORAGE__RETENTION_CHECK_INTERVAL_MS", "100"),
-    ];
+async fn linked(source: &Broker) -> Target {
+    let settings = [("LOGD_STORAGE__RETENTION_CHECK_INTERVAL_MS", "100")];
     let target = Target::start(source.kafka, "", &settings);
     target.create(everything()).await;
     target
@@ -50,92 +44,81 @@ async fn accept_data_loss(target: &Target, action: Action) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn losses_are_reported_until_they_are_acknowledged() {
-    for level in LEVELS {
-        let source = start("", &[]);
-        source.create("t", &[&[1]]).await;
-        let mut target = linked(&source, level).await;
-        until_kinds(&target, &[]).await;
-        assert_eq!(
-            produce_error(&target.broker, "t").await,
-            ErrorCode::PolicyViolation
-        );
-        target.until_metric("refused_records_total", 1.0).await;
-        let restart = |target: &mut Target| {
-            if level != "14" {
-                target.broker.kill();
-                target.broker.restart();
-            }
-        };
-        target.change(Action::Pause, &[]).await;
-        write(&source, "t", batches(5)).await;
-        delete_records(&source, "t", 3).await;
-        restart(&mut target);
-        target.change(Action::Resume, &[]).await;
-        assert_eq!(target.until_end("t", 5).await.missed_records, 3);
-        restart(&mut target);
-        let link = until_kinds(&target, &[ObstacleKind::Missed, ObstacleKind::Refused]).await;
-        assert!(
-            link.findings[0].message.contains("User:ANONYMOUS at 127."),
-            "{link:?}"
-        );
-        for action in [Action::Prepare, Action::Promote] {
-            assert_refused(&target, action, &[], "missed 3 records").await;
-        }
-        accept_data_loss(&target, Action::Prepare).await;
-
-        let selection = Some(TopicSelection {
-            link: LINK.into(),
-            topics: Vec::new(),
-        });
-        let response = target
-            .rpc()
-            .acknowledge_losses(AcknowledgeLossesRequest {
-                selection,
-                local: false,
-            })
-            .await;
-        assert_eq!(response.unwrap().into_inner().losses.len(), 2);
-        target.change(Action::Promote, &[]).await;
-        until_kinds(&target, &[]).await;
+    let source = start("", &[]);
+    source.create("t", &[&[1]]).await;
+    let mut target = linked(&source).await;
+    until_kinds(&target, &[]).await;
+    assert_eq!(
+        produce_error(&target.broker, "t").await,
+        ErrorCode::PolicyViolation
+    );
+    target.until_metric("refused_records_total", 1.0).await;
+    let restart = |target: &mut Target| {
+        target.broker.kill();
+        target.broker.restart();
+    };
+    target.change(Action::Pause, &[]).await;
+    write(&source, "t", batches(5)).await;
+    delete_records(&source, "t", 3).await;
+    restart(&mut target);
+    target.change(Action::Resume, &[]).await;
+    assert_eq!(target.until_end("t", 5).await.missed_records, 3);
+    restart(&mut target);
+    let link = until_kinds(&target, &[ObstacleKind::Missed, ObstacleKind::Refused]).await;
+    assert!(
+        link.findings[0].message.contains("User:ANONYMOUS at 127."),
+        "{link:?}"
+    );
+    for action in [Action::Prepare, Action::Promote] {
+        assert_refused(&target, action, &[], "missed 3 records").await;
     }
+    accept_data_loss(&target, Action::Prepare).await;
+
+    let selection = Some(TopicSelection {
+        link: LINK.into(),
+        topics: Vec::new(),
+    });
+    let response = target
+        .rpc()
+        .acknowledge_losses(AcknowledgeLossesRequest {
+            selection,
+            local: false,
+        })
+        .await;
+    assert_eq!(response.unwrap().into_inner().losses.len(), 2);
+    target.change(Action::Promote, &[]).await;
+    until_kinds(&target, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_forgets_neither_whose_offsets_are_whose_nor_a_rewind() {
-    for level in LEVELS {
-        let source = source_with(&["t"], &[]).await;
-        commit(&source, "rewound", 4).await;
-        commit(&source, "moved", 5_000).await;
-        let mut target = linked(&source, level).await;
-        until_committed(&target.broker, "rewound", 4).await;
-        until_committed(&target.broker, "moved", 5).await;
-        let client = crate::secure_cluster::client(&[target.broker.kafka], None);
-        assert_eq!(
-            logd_client::raw::group_offsets(&client, "moved")
-                .await
-                .unwrap()[0]
-                .1,
-            -1
-        );
-        commit(&target.broker, "moved", 2).await;
-        target.broker.kill();
-        commit(&source, "rewound", 1).await;
-        target.broker.restart();
-        if level == "14" {
-            until_kinds(&target, &[ObstacleKind::Loss]).await;
-            assert_refused(&target, Action::Prepare, &[], "group rewound").await;
-            commit(&target.broker, "rewound", 1).await;
-        }
-        target.change(Action::Promote, &[]).await;
-        assert_eq!(committed(&target.broker, "rewound").await, Some(1));
-        assert_eq!(committed(&target.broker, "moved").await, Some(2));
-    }
+    let source = source_with(&["t"], &[]).await;
+    commit(&source, "rewound", 4).await;
+    commit(&source, "moved", 5_000).await;
+    let mut target = linked(&source).await;
+    until_committed(&target.broker, "rewound", 4).await;
+    until_committed(&target.broker, "moved", 5).await;
+    let client = crate::secure_cluster::client(&[target.broker.kafka], None);
+    assert_eq!(
+        logd_client::raw::group_offsets(&client, "moved")
+            .await
+            .unwrap()[0]
+            .1,
+        -1
+    );
+    commit(&target.broker, "moved", 2).await;
+    target.broker.kill();
+    commit(&source, "rewound", 1).await;
+    target.broker.restart();
+    target.change(Action::Promote, &[]).await;
+    assert_eq!(committed(&target.broker, "rewound").await, Some(1));
+    assert_eq!(committed(&target.broker, "moved").await, Some(2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_name_the_groups_and_topics_that_are_in_their_way() {
     let source = source_with(&["t", "scratch"], &[]).await;
-    let target = linked(&source, "0").await;
+    let target = linked(&source).await;
     until_kinds(&target, &[]).await;
     commit(&source, "g", 1).await;
     target
@@ -181,7 +164,7 @@ async fn retention_applies_only_after_the_promotion() {
             .await;
         write(&source, topic, (0..3).map(|_| batch_of(now_ms(), 16_000))).await;
     }
-    let target = linked(&source, "0").await;
+    let target = linked(&source).await;
     for topic in ["t", "promoted"] {
         target.until_end(topic, 3).await;
         alter(&target.broker, topic, &[("retention.bytes", "1")])
@@ -205,7 +188,7 @@ async fn retention_applies_only_after_the_promotion() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_offset_conflict_blocks_exactly_its_topics() {
     let source = source_with(&["t", "t-eu", "t-us"], &[]).await;
-    let target = linked(&source, "0").await;
+    let target = linked(&source).await;
     let commit = async |broker: &Broker, offset| {
         let offsets = ["t-eu", "t-us"].map(|topic| logd_client::CommittedOffset {
             topic: topic.into(),

@@ -21,7 +21,7 @@ async fn has_topic(broker: &Broker, name: &str) -> bool {
 async fn check_and_create_name_what_is_in_the_way() {
     let source = source_with(&["t", "taken"], &[]).await;
     commit(&source, "g", 1).await;
-    let mut target = Target::start(source.kafka, "", &[("LOGD_NODE__FEATURE_LEVEL_MAX", "13")]);
+    let target = Target::start(source.kafka, "", &[]);
     target.broker.create("taken", &[&[1]]).await;
     let checked = target.rpc().check(everything()).await.unwrap().into_inner();
     assert_eq!(
@@ -42,14 +42,6 @@ async fn check_and_create_name_what_is_in_the_way() {
         Code::NotFound
     );
     assert!(!has_topic(&target.broker, "t").await);
-    let refused = target.rpc().create(everything()).await.unwrap_err();
-    assert!(refused.message().contains("level 14"), "{refused}");
-
-    target.broker.kill();
-    target
-        .broker
-        .set_all(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "0")]);
-    target.broker.restart();
     target.create(everything()).await;
     for (name, topics, expected) in [
         (LINK, ".*", Code::Ok),
@@ -325,22 +317,17 @@ async fn a_paused_topic_counts_what_it_missed_and_a_deleted_one_waits_for_a_resy
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_of_kafka_3_are_copied_from_feature_level_17() {
+async fn settings_of_kafka_3_are_copied() {
     const NAME: &str = "message.timestamp.difference.max.ms";
     let source = start("", &[]);
     source.create_with("t", &[&[1]], &[(NAME, "7200000")]).await;
-    let mut target = Target::start(source.kafka, "", &[("LOGD_NODE__FEATURE_LEVEL_MAX", "16")]);
+    let target = Target::start(source.kafka, "", &[]);
     let checked = target.rpc().check(everything()).await.unwrap().into_inner();
     let has = |words: &str| checked.findings.iter().any(|f| f.message.contains(words));
-    assert!(
-        has(&format!("not copied: {NAME}")) && !has("Fetch 0"),
-        "{checked:?}"
-    );
+    assert!(!has(NAME) && !has("Fetch 0"), "{checked:?}");
     target.create(everything()).await;
     target.until_end("t", 0).await;
 
-    target.broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "0");
-    target.broker.kill_and_restart();
     let settings = async || {
         admin(&target.broker)
             .topic_settings("t")

@@ -70,24 +70,23 @@ async fn list_through(s3: &S3, host: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_host_name_in_use_at_another_broker_is_protected_from_level_15() {
-    for (level, expected) in [("14", Code::Ok), ("15", Code::FailedPrecondition)] {
-        let held = [("LOGD_NODE__FEATURE_LEVEL_MAX", level)];
-        let broker = OneBroker::start(&held).await;
-        assert_eq!(list_through(&broker.s3, "logd.prod.test").await, "200");
-        let other = Broker::spawn_with(free_addresses(), &broker.member.rpc.to_string(), &held);
-        other.wait();
-        let describe = async || {
-            let request = DescribeBucketRequest { name: "box".into() };
-            code(operator(&other).await.describe_bucket(request).await)
-        };
-        until_seen("the first broker's bucket", describe, |code| {
-            *code == Code::Ok
-        })
-        .await;
-        assert_eq!(create_as_operator(&other, "logd").await, expected);
-        assert_eq!(create_as_operator(&other, "prod").await, Code::Ok);
-    }
+async fn a_host_name_in_use_at_another_broker_is_protected() {
+    let broker = OneBroker::start(&[]).await;
+    assert_eq!(list_through(&broker.s3, "logd.prod.test").await, "200");
+    let other = Broker::join(free_addresses(), &[broker.member.rpc]);
+    let describe = async || {
+        let request = DescribeBucketRequest { name: "box".into() };
+        code(operator(&other).await.describe_bucket(request).await)
+    };
+    until_seen("the first broker's bucket", describe, |code| {
+        *code == Code::Ok
+    })
+    .await;
+    assert_eq!(
+        create_as_operator(&other, "logd").await,
+        Code::FailedPrecondition
+    );
+    assert_eq!(create_as_operator(&other, "prod").await, Code::Ok);
 }
 
 #[tokio::test]

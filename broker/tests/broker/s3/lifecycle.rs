@@ -1,10 +1,8 @@
-//! Restarts, stops, key files, feature levels and operators' calls.
+//! Restarts, stops, key files and operators' calls.
 
 use super::client::{Reply, write};
-use super::{
-    MASTER_SECRET, OneBroker, create_key, data, key_file, operator, settings, try_create_key,
-};
-use crate::common::{Broker, free_addresses, free_port, until, until_seen};
+use super::{MASTER_SECRET, OneBroker, create_key, data, operator, try_create_key};
+use crate::common::{until, until_seen};
 use crate::secure_cluster::code;
 use logd_proto::rpc::s3::*;
 use tonic::Code;
@@ -54,20 +52,6 @@ async fn a_broker_with_another_key_file_serves_nothing_until_all_keys_are_delete
     let s3 = broker.s3.with_key(Some(key));
     let list = async || s3.get("/").send().await.all("Name");
     until_seen("the bucket", list, |names| names == &["box"]).await;
-}
-
-#[tokio::test]
-async fn access_keys_wait_for_their_feature_level() {
-    let key_file = key_file(MASTER_SECRET);
-    let mut settings = settings(free_port(), &key_file);
-    settings.push(("LOGD_NODE__FEATURE_LEVEL_MAX", "8".into()));
-    let member = Broker::spawn_with(free_addresses(), "", &settings);
-    member.wait();
-    let mut operator = operator(&member).await;
-    let create = async || try_create_key(&mut operator, "ann").await.unwrap_err();
-    let refused = until_seen("an answer", create, |s| s.code() != Code::Unavailable).await;
-    assert_eq!(refused.code(), Code::FailedPrecondition);
-    assert!(refused.message().contains("level 9"), "{refused}");
 }
 
 #[tokio::test]

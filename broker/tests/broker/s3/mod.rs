@@ -54,7 +54,7 @@ async fn try_create_key(operator: &mut S3AdminClient<Channel>, user: &str) -> Re
     })
 }
 
-/// Waits until the broker serves and its cluster has reached the feature level.
+/// Waits until the broker serves.
 async fn create_key(operator: &mut S3AdminClient<Channel>, user: &str) -> Key {
     let create = async || try_create_key(operator, user).await;
     let created = until_seen("a key", create, Result::is_ok).await;

@@ -165,7 +165,7 @@ async fn with_foreign_topic(
 }
 
 #[tokio::test]
-async fn karapaces_deletions_and_confluents_stored_guids_apply_from_level_18() {
+async fn karapaces_deletions_and_confluents_stored_guids_apply() {
     let mut deletion = BatchBuilder::with_buffer(Vec::new());
     let key = br#"{"subject":"gone","version":1,"magic":1,"keytype":"SCHEMA"}"#;
     deletion.push(now_ms(), Some(key), Some(b""), &[]).unwrap();
@@ -175,16 +175,8 @@ async fn karapaces_deletions_and_confluents_stored_guids_apply_from_level_18() {
         first_version("kept", encrypted),
         deletion.build().unwrap(),
     ];
-    let (mut broker, registry) =
-        with_foreign_topic(records, &[("LOGD_NODE__FEATURE_LEVEL_MAX", "17")]).await;
+    let (_broker, registry) = with_foreign_topic(records, &[]).await;
     let execute = "execute=true&force=true";
-    assert_eq!(
-        adopt(&registry, execute).await,
-        (false, "feature_level writable".into())
-    );
-
-    broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "18");
-    broker.kill_and_restart();
     until_seen(
         "the adoption",
         || adopt(&registry, execute),

@@ -96,26 +96,6 @@ async fn concurrent_registrations_are_checked_against_each_other_and_survive_the
     .await;
 }
 
-#[tokio::test]
-async fn the_registry_waits_for_its_feature_level() {
-    let registry = Registry::on_free_port();
-    let mut broker =
-        Broker::start_with(&[registry.setting(), ("LOGD_NODE__FEATURE_LEVEL_MAX", "16")]);
-    assert_eq!(
-        registry
-            .code("POST /subjects/a/versions", &record(&[]))
-            .await,
-        50302
-    );
-    registry
-        .expect(&[("POST /logd/adopt?execute=true", "50302")])
-        .await;
-    assert!(broker.describe(TOPIC).await.is_empty());
-    broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "17");
-    broker.kill_and_restart();
-    assert_eq!(registry.register("a", &record(&[])).await, 1);
-}
-
 #[cfg(feature = "tiered")]
 #[tokio::test]
 async fn each_restore_brings_the_uploaded_schemas_and_skips_the_ids_of_the_others() {

@@ -133,28 +133,17 @@ async fn damaged_objects_are_uploaded_again_before_their_records_are_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn uploads_need_a_bucket_the_feature_level_and_the_pinned_url() {
+async fn uploads_need_a_bucket_and_the_pinned_url() {
     let (bucket, other) = (Bucket::new(), Bucket::new());
-    let mut broker = Broker::spawn_with(
-        free_addresses(),
-        "",
-        &[("LOGD_NODE__FEATURE_LEVEL_MAX", "12")],
-    );
-    broker.wait();
+    let mut broker = Broker::join(free_addresses(), &[]);
     broker.create("t", &[&[1]]).await;
-    for (cause, remedy) in [
-        ("remote.url", ("LOGD_REMOTE__URL", bucket.url())),
-        ("level 13", ("LOGD_NODE__FEATURE_LEVEL_MAX", "13".into())),
-    ] {
-        let refusals = tokio::join!(alter(&broker, "t", &TIERED), alter(&broker, "t", &[BACKUP]));
-        for why in [refusals.0.unwrap_err(), refusals.1.unwrap_err()] {
-            assert!(why.contains(cause), "{why}");
-        }
-        assert!(bucket.objects("probe").is_empty());
-        broker.kill();
-        broker.set_all(&[remedy]);
-        broker.restart();
+    let refusals = tokio::join!(alter(&broker, "t", &TIERED), alter(&broker, "t", &[BACKUP]));
+    for why in [refusals.0.unwrap_err(), refusals.1.unwrap_err()] {
+        assert!(why.contains("remote.url"), "{why}");
     }
+    broker.kill();
+    broker.set_all(&[("LOGD_REMOTE__URL", bucket.url())]);
+    broker.restart();
     back_up(&broker).await;
     broker.kill();
     broker.set_all(&[("LOGD_REMOTE__URL", other.url())]);

@@ -134,20 +134,6 @@ async fn on_a_full_disk_only_creates_and_sets_fail() {
 }
 
 #[tokio::test]
-async fn the_tree_waits_for_feature_level_8() {
-    let address = free_port();
-    let held = [("LOGD_NODE__FEATURE_LEVEL_MAX", "7")];
-    let broker = Broker::start_with(&settings(address, &held));
-    assert!(!grants_session(address).await);
-    assert!(internal_flags(&broker).await.is_empty());
-
-    configure(broker.connect().await, "logd.node.feature_level_max", "8").await;
-    let mut client = Client::connect(address).await;
-    client.create("/a", b"", CreateMode::PERSISTENT).await;
-    assert_eq!(internal_flags(&broker).await, [true]);
-}
-
-#[tokio::test]
 async fn an_ordinary_topic_of_the_same_name_stays_its_owners() {
     let append = async |broker: &Broker| {
         let request = produce(TOPIC, -1, 30_000, vec![fresh_batch()]);

@@ -199,24 +199,6 @@ async fn the_log_says_why_the_tree_cannot_be_created() {
 }
 
 #[tokio::test]
-async fn the_tree_waits_for_feature_level_8() {
-    let (log, address) = (tempfile::NamedTempFile::new().expect("a file"), free_port());
-    let path = log.path().display().to_string();
-    let held = [(LOG, path.as_str()), ("LOGD_NODE__FEATURE_LEVEL_MAX", "7")];
-    let mut broker = Broker::start_with(&settings(address, &held));
-    assert_eq!(command(address, "isro").await, "null");
-    let logged = || std::fs::read_to_string(&path).expect("the log");
-    until("the reason", || {
-        logged().contains("__tree needs feature level 8")
-    });
-    assert_eq!(topics(&broker).await, 0);
-
-    broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "0");
-    broker.kill_and_restart();
-    Client::connect(address).await;
-}
-
-#[tokio::test]
 async fn a_byte_quota_delays_requests() {
     let (broker, address) = broker(&[]).await;
     let entry = message!(EntryData {

@@ -309,18 +309,3 @@ async fn the_name_is_ordinary_unless_the_service_is_on() {
     );
     assert_eq!(delete_code(socket).await, 0);
 }
-
-#[tokio::test]
-async fn clients_cannot_create_it_while_the_service_waits_for_its_feature_level() {
-    let listen = free_port().to_string();
-    let broker = Broker::start_with(&[
-        (LISTEN, listen.as_str()),
-        ("LOGD_NODE__FEATURE_LEVEL_MAX", "7"),
-    ]);
-    let socket = &mut broker.connect().await;
-    assert_eq!(create_code(socket).await, INVALID_TOPIC);
-    assert_eq!(
-        describe(socket).await.error_code,
-        ErrorCode::UnknownTopicOrPartition.code()
-    );
-}

@@ -1,7 +1,7 @@
 //! Clients of brokers that do not lead the tree, and changes of its leader.
 
 use super::client::{Client, command, create, get, set};
-use super::{Ensemble, LISTEN, broker, settings};
+use super::{Ensemble, LISTEN, settings};
 use crate::common::{Broker, free_addresses, free_port, grpc, metric, until, until_seen};
 use futures_util::future::join_all;
 use logd_client::coordination::{NewNode, Session};
@@ -202,9 +202,8 @@ async fn a_raised_request_limit_admits_large_nodes_through_a_relay_and_across_a_
         .create(NewNode::new("/model"))
         .await
         .expect("a node");
-    // The feature level rises shortly after the start.
-    let write = async || session.set("/model", data.clone(), None).await;
-    until_seen("a large write", write, Result::is_ok)
+    session
+        .set("/model", data.clone(), None)
         .await
         .expect("a write");
 
@@ -216,12 +215,4 @@ async fn a_raised_request_limit_admits_large_nodes_through_a_relay_and_across_a_
     ensemble.leader_among(&others).await;
     let read = Client::connect(relay).await.data("/model").await;
     assert!(read.expect("the data") == data);
-}
-
-#[tokio::test]
-async fn a_raised_request_limit_waits_for_its_feature_level() {
-    let (_broker, port) = broker(&[LARGE_REQUESTS, ("LOGD_NODE__FEATURE_LEVEL_MAX", "10")]).await;
-    let mut client = Client::connect(port).await;
-    client.send(&set("/", &vec![7; REQUEST_BYTES_MAX])).await;
-    assert!(client.reply().await.is_none());
 }

@@ -13,9 +13,8 @@ use crate::remote_partition::{RemotePartition, log_key};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use logd_base::config::topic::TopicConfig;
 use logd_cluster::{
-    ClusterBackup, ClusterState, Command, Coverage, CreateTopicError, FeatureLevel, LossCause,
-    RemoteCommand, RemoteLoss, ReplacedResources, StoredKind, TopicDefinition, TopicId,
-    TopicRecord, TopicRestore,
+    ClusterBackup, Command, Coverage, CreateTopicError, FeatureLevel, LossCause, RemoteCommand,
+    RemoteLoss, ReplacedResources, StoredKind, TopicDefinition, TopicId, TopicRecord, TopicRestore,
 };
 use logd_proto::rpc::internal::backup as api;
 use logd_proto::topic_names::is_internal_topic;
@@ -77,9 +76,6 @@ pub async fn begin(
     context
         .probe()
         .map_err(|error| Status::unavailable(format!("{error}; see `logctl backup status`")))?;
-    if options.accept_data_loss {
-        require_losses(&context.cluster.view())?;
-    }
     let mut planner = Planner {
         context,
         request,
@@ -121,7 +117,6 @@ pub async fn begin(
 pub async fn skip_damaged(context: &TieredContext, name: &str) -> Result<Vec<String>, Status> {
     context.cluster.metadata.catch_up().await;
     let view = context.cluster.view();
-    require_losses(&view)?;
     let (ids, names): (Vec<_>, Vec<_>) = view
         .remote
         .restores
@@ -137,12 +132,6 @@ pub async fn skip_damaged(context: &TieredContext, name: &str) -> Result<Vec<Str
     }
     context.propose(RemoteCommand::SkipDamaged(ids)).await?;
     Ok(names)
-}
-
-fn require_losses(state: &ClusterState) -> Result<(), Status> {
-    state
-        .require_level(FeatureLevel::BACKUP_LOSSES)
-        .map_err(|why| Status::failed_precondition(format!("cannot accept data loss: {why}")))
 }
 
 impl Planner<'_> {
@@ -372,9 +361,6 @@ impl Planner<'_> {
                 "these parts of the source are not restored: {}",
                 omitted.join(", ")
             ));
-        }
-        if self.context.cluster.view().features < FeatureLevel::TOPICS_LEFT_BEHIND {
-            return Ok(BTreeMap::new());
         }
         let (mut topics, at_ms) = (
             source.state.remote.left_behind.clone(),
@@ -610,8 +596,7 @@ impl Planner<'_> {
         // Older builds write no catalog for an empty partition.
         let has_all_catalogs = source.state.features >= FeatureLevel::BACKUP_LOSSES && is_uploaded;
         // A crash during an upload looks like a lost catalog. That must not stop the restore, but the source has more.
-        let records_unfinished = source.url != self.context.cluster_url()
-            && require_losses(&self.context.cluster.view()).is_ok();
+        let records_unfinished = source.url != self.context.cluster_url();
         let mut warnings = BTreeMap::<&str, Vec<String>>::new();
         for (index, (manifest, shortfall)) in (0..).zip(catalogs) {
             let (is_loss, why) = match shortfall {

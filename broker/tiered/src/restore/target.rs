@@ -4,7 +4,7 @@ use super::source::cluster_topics;
 use crate::context::TieredContext;
 use logd_base::access::Principal;
 use logd_base::config::start::Acls;
-use logd_cluster::{FeatureLevel, QueryError, ReplacedResources, TopicId};
+use logd_cluster::{QueryError, ReplacedResources, TopicId};
 use logd_proto::rpc::internal::backup as api;
 use std::collections::HashMap;
 use tonic::Status;
@@ -35,9 +35,6 @@ pub async fn check_new_cluster(
     if !has_file && topics.is_empty() {
         return Ok(None);
     }
-    view.require_level(FeatureLevel::BACKUP_LOSSES).map_err(|why| {
-        Status::failed_precondition(format!("cannot restore over resources.file or resources.create_topics: {why}. Or start with empty data directories, and add those settings afterwards"))
-    })?;
     let mut led = led_partitions(context);
     let responses = context.query().others(|mut client| async move {
         client

@@ -10,9 +10,7 @@ use bytes::Bytes;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::{Config, TlsMode};
 use logd_base::metrics::{self, ZooKeeperTraffic};
-use logd_cluster::FeatureLevel;
 use logd_network::{ConnectionLimits, ProtocolQuotas, SharedLimits};
-use logd_proto::zookeeper::REQUEST_BYTES_MAX;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -62,21 +60,9 @@ impl Port {
         self.traffic.totals()
     }
 
-    /// The setting applies once every broker can receive a larger request from a relay.
     pub(super) fn request_bytes_max(&self) -> usize {
-        let configured = self
-            .parts
-            .settings
-            .snapshot()
-            .config
-            .zookeeper
-            .max_request_bytes;
-        let is_supported =
-            || self.parts.router.cluster.view().features >= FeatureLevel::LARGE_TREE_REQUESTS;
-        match configured > REQUEST_BYTES_MAX && is_supported() {
-            true => configured,
-            false => REQUEST_BYTES_MAX,
-        }
+        let settings = self.parts.settings.snapshot();
+        settings.config.zookeeper.max_request_bytes
     }
 
     /// The response to four lowercase letters.

@@ -2,7 +2,7 @@
 //!
 //! The client's broker sends an [`Upstream`] message per step, starting with `Connect` or `Query`. The leader first sends
 //! one message that is empty if it accepts, and otherwise says why not. Its further messages are bytes for the client.
-//! These formats need feature level 8, and `Part` needs level 11.
+//! These are formats between brokers.
 
 use super::commands::Query;
 use super::credentials::Credentials;

@@ -1,6 +1,6 @@
 //! The records of `__tree`. A key is one byte for the kind and then a path or id; a value is protobuf.
 //!
-//! Stored format, since feature level 8. Field numbers never change. A record that older builds
+//! Stored format. Field numbers never change. A record that older builds
 //! must understand needs a new feature level: they refuse to load an unknown kind.
 
 use super::acl::NodeAcl;

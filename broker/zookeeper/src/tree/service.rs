@@ -7,7 +7,6 @@ use super::outbox::{Outbox, UnreadBytes};
 use super::report::{Report, ReportKind, TreeStats};
 use super::settings::TreeSettings;
 use super::shard::TreeFactory;
-use logd_cluster::FeatureLevel;
 use logd_coordinator::{
     ClientAccess, CoordinatorError, PartitionLeader, RefusalPolicy, RegistrationError, Runtime,
     Service, ServiceSpec, StandbyPolicy, TopicInfo,
@@ -22,7 +21,6 @@ pub const TOPIC: &str = "__tree";
 pub const SPEC: ServiceSpec = ServiceSpec {
     topic: TOPIC,
     partitions: |_| 1,
-    feature_level: FeatureLevel::TREE,
     client_access: ClientAccess::Private,
     // The shard hands over one write at a time, and rolls back the others itself.
     on_refused_write: RefusalPolicy::FailBatch,

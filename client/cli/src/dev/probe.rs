@@ -27,7 +27,6 @@ pub async fn readiness(admin_port: u16) -> Readiness {
     }
 }
 
-/// Older builds, and clusters that they created, have no console.
 pub async fn has_console(admin_port: u16) -> bool {
     let response = probe(&local(admin_port), "/console", TIMEOUT).await;
     matches!(response, Ok((StatusCode::SEE_OTHER, _)))

@@ -92,9 +92,8 @@ async fn access_key(
             }
         };
         match attempt.await {
-            // A new cluster reaches its feature level shortly after its brokers are ready.
             Err(Refused {
-                code: Some(Code::FailedPrecondition | Code::Unavailable),
+                code: Some(Code::Unavailable),
                 ..
             }) if begun.elapsed() < within => tokio::time::sleep(RETRY_EVERY).await,
             Err(refused) => {

@@ -152,9 +152,7 @@ impl Shown for Node {
 pub(super) async fn list(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
     let brokers = operator.cluster().await?.brokers;
     let response = load::fetch(operator).await?;
-    let notice = response
-        .as_ref()
-        .map_or(Some(load::TOO_OLD.to_owned()), load::level_notice);
+    let notice = response.is_none().then(|| load::TOO_OLD.to_owned());
     let loads = response
         .map(|response| response.brokers)
         .unwrap_or_default();

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{NOT_PERMITTED, RegistryClient};
 
-/// For one request. Below feature level 18 a broker takes up to two minutes, and one attempt gets half of the time.
+/// For one request, which may wait for another adoption. One attempt gets half of the time.
 pub const TIMEOUT: Duration = Duration::from_secs(300);
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

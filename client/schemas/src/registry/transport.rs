@@ -55,9 +55,6 @@ pub struct RegistryResponse {
 pub struct RegistryError {
     pub error_code: u32,
     pub message: Option<String>,
-    /// logd sets it if the registry stays unavailable until an operator acts.
-    #[serde(default)]
-    pub needs_operator: bool,
 }
 
 impl RegistryResponse {
@@ -73,10 +70,8 @@ impl RegistryResponse {
         if !matches!(status.as_u16(), 408 | 429 | 500..) {
             return Ok(self);
         }
-        let needs_operator = self.error().is_some_and(|error| error.needs_operator);
         Err(
             match self.error().map(|error| (error.error_code, error.message)) {
-                Some((_, Some(why))) if needs_operator => refused(url, why),
                 Some((AWAITS_ADOPTION, _)) => refused(
                     url,
                     "the topic _schemas belongs to another registry; `logctl schema adopt` takes it over",

@@ -8,8 +8,7 @@ use std::path::PathBuf;
 settings! {
     [console] RawConsole => ConsoleConfig {};
 
-    /// Serve the web console on the admin port: true, false, or auto for a loopback port, except in
-    /// some clusters that an earlier release created.
+    /// Serve the web console on the admin port: true, false, or auto for a loopback port.
     enable: String = "auto", security => (enable: Option<bool> = enable);
 
     /// The path under which a reverse proxy publishes the admin port, such as /logd.

@@ -1,10 +1,9 @@
 //! ConsumerGroupHeartbeat (KIP-848).
 
 use super::super::errors::told;
-use super::super::{Context, Services, level};
+use super::super::{Context, Services};
 use super::{code, name, outcome, wire};
 use logd_base::access::{Kind, Operation};
-use logd_cluster::FeatureLevel;
 use logd_groups::consumer::{
     Assignor, ConsumerHeartbeat, HeartbeatResponse, JOIN_EPOCH, STATIC_LEAVE_EPOCH,
 };
@@ -52,7 +51,6 @@ async fn admit(
     context: &Context,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerHeartbeat, Error> {
-    level::require(services, FeatureLevel::CONSUMER_PROTOCOL)?;
     let mut describable = services.question(context, Operation::Describe, Kind::Topic);
     for topic in request.subscribed_topic_names.iter().flatten() {
         describable.check(topic).map_err(|code| {

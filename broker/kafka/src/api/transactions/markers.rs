@@ -1,7 +1,6 @@
 //! WriteTxnMarkers: an operator ends a transaction that nobody else will.
 
 use crate::api::errors::{self, denied, told};
-use crate::api::level::admitted;
 use crate::api::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use crate::api::{Context, Services};
 use logd_base::access::{Kind, Operation, Resource};
@@ -23,8 +22,7 @@ pub async fn write_markers(
 ) -> WriteTxnMarkersResponse {
     let enough = [Operation::Alter, Operation::ClusterAction].map(|op| (op, Resource::CLUSTER));
     let may = services.may_by_any(&context, &enough);
-    let level = admitted(&services).err().map(|(code, _)| code);
-    let refused = level.or((!may).then(|| denied(Kind::Cluster)));
+    let refused = (!may).then(|| denied(Kind::Cluster));
     let mut markers = Vec::with_capacity(request.markers.len());
     let wait = Arc::<LeaderWait>::default();
     for marker in request.markers {

@@ -2,7 +2,6 @@
 
 use super::code;
 use crate::api::errors::told;
-use crate::api::level::admitted;
 use crate::api::{Context, Services};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_groups::re2::{Alphabet, translate};
@@ -31,10 +30,10 @@ pub async fn describe(
     let mut shown = services.question(&context, Operation::Describe, Kind::TransactionalId);
     let mut transaction_states = Vec::with_capacity(request.transactional_ids.len());
     for id in request.transactional_ids {
-        let found = match (shown.check(&id), admitted(&services)) {
-            (Err(code), _) | (_, Err((code, _))) => Err(code),
-            _ if id.is_empty() => Err(ErrorCode::InvalidRequest),
-            _ => {
+        let found = match shown.check(&id) {
+            Err(code) => Err(code),
+            Ok(()) if id.is_empty() => Err(ErrorCode::InvalidRequest),
+            Ok(()) => {
                 let found = services.transactions.describe(&id).await;
                 found.map_err(|refusal| code(refusal, &context))
             }
@@ -87,9 +86,6 @@ pub async fn list(
             error_code: told(code)
         })
     };
-    if let Err((code, _)) = admitted(&services) {
-        return failed(code);
-    }
     let Ok(pattern) = pattern(request.transactional_id_pattern.as_deref()) else {
         return failed(ErrorCode::InvalidRegularExpression);
     };

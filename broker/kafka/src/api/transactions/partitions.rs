@@ -2,7 +2,6 @@
 
 use super::{allowed, code};
 use crate::api::errors::{denied, told};
-use crate::api::level::admitted;
 use crate::api::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use crate::api::{Context, Services};
 use logd_base::access::{Kind, Operation, Resource};
@@ -40,12 +39,9 @@ pub async fn add_partitions(
             results_by_topic_v3_and_below: one(&services, &context, transaction, refused).await,
         });
     }
-    let level = admitted(&services).err().map(|(code, _)| code);
-    let may = services.may(&context, Operation::ClusterAction, Resource::CLUSTER);
-    let refused = level.or((!may).then(|| denied(Kind::Cluster)));
-    if let Some(code) = refused {
+    if !services.may(&context, Operation::ClusterAction, Resource::CLUSTER) {
         return message!(AddPartitionsToTxnResponse {
-            error_code: told(code)
+            error_code: told(denied(Kind::Cluster))
         });
     }
     let mut results = Vec::with_capacity(request.transactions.len());

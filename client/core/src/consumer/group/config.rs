@@ -19,7 +19,7 @@ pub enum GroupProtocol {
     /// The classic protocol with the `cooperative-sticky` assignor. A rebalance revokes only partitions that move.
     CooperativeSticky,
     /// The consumer protocol (KIP-848). The broker assigns, and members do not wait for each other. Needs Kafka 4.0,
-    /// or logd at feature level 7.
+    /// or logd.
     Consumer,
 }
 
