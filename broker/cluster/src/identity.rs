@@ -6,7 +6,7 @@
 use super::lineage::{Lineage, MetadataSuperseded};
 use super::metadata::level::FeatureLevel;
 use bytes::Bytes;
-use logd_proto::rpc::{PROTOCOL_OF_LINEAGES, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, v1 as rpc};
+use logd_proto::rpc::{PROTOCOL_OF_LINEAGES, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, peer as rpc};
 use logd_replication::peers::disk_id;
 use logd_replication::raft::DiskId;
 use parking_lot::RwLock;

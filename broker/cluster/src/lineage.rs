@@ -4,7 +4,7 @@
 //! metadata continues the other's. A counter alone would not do, since two survivors may be recovered
 //! independently.
 
-use logd_proto::rpc::v1 as rpc;
+use logd_proto::rpc::peer as rpc;
 use logd_replication::raft::DiskId;
 use serde::{Deserialize, Serialize};
 

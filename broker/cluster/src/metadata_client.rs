@@ -21,7 +21,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_base::config::live::DynamicConfig;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::{self as rpc, ProposeRequest, ProposeResponse};
+use logd_proto::rpc::peer::{self as rpc, ProposeRequest, ProposeResponse};
 use logd_replication::peers::{PeerAddress, PeerClient, Peers, RpcError};
 use logd_replication::raft::{DiskId, Group, Outcome, Pending, Proposal, ProposeError};
 use parking_lot::Mutex;

@@ -13,7 +13,7 @@ use super::replicas::stale_disk::StaleDiskCheck;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::{
+use logd_proto::rpc::peer::{
     self as rpc, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
 };
 use logd_replication::peers::{AddressBook, PeerRequestHandler, check_compatibility, disk_id};

@@ -2,7 +2,7 @@
 
 use crate::handle::Cluster;
 use futures_util::future::join_all;
-use logd_proto::rpc::internal::admin::{UnreportedBroker, admin_client::AdminClient};
+use logd_proto::rpc::admin::{UnreportedBroker, admin_client::AdminClient};
 use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};

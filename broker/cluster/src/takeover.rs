@@ -4,7 +4,7 @@
 //! broker that advertises the same address. The running broker's own response can.
 
 use crate::metadata::command::{BrokerInfo, Refusal};
-use logd_proto::rpc::v1::{IdentifyRequest, Identity};
+use logd_proto::rpc::peer::{IdentifyRequest, Identity};
 use logd_replication::peers::{PeerClient, PeerState, Peers, disk_id};
 use std::time::Duration;
 

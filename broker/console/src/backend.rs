@@ -3,8 +3,8 @@
 use crate::history::Totals;
 use futures_util::future::BoxFuture;
 use logd_client_core::{Acl, ClientBuilder, Operation, ResourceKind, coordination};
-use logd_proto::rpc::internal::{admin, backup, mirror};
 use logd_proto::rpc::s3;
+use logd_proto::rpc::{admin, backup, mirror};
 use logd_schemas::{RegistryResponse, RegistrySource};
 use serde::Serialize;
 use std::net::SocketAddr;

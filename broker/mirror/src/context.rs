@@ -9,7 +9,7 @@ use logd_cluster::{
     MirrorState, QUERY_RESPONSE_BYTES_MAX, TopicId,
 };
 use logd_proto::Uuid;
-use logd_proto::rpc::internal::mirror::mirror_client::MirrorClient;
+use logd_proto::rpc::mirror::mirror_client::MirrorClient;
 use logd_replication::partition::Registry;
 use logd_storage::Disk;
 use parking_lot::Mutex;

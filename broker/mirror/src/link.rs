@@ -4,7 +4,7 @@ use crate::error::MirrorError;
 use crate::source::{PartitionName, SourceLeader};
 use logd_cluster::MirrorLoss;
 use logd_proto::Uuid;
-use logd_proto::rpc::internal::mirror::{Finding, GroupStatus, PartitionStatus};
+use logd_proto::rpc::mirror::{Finding, GroupStatus, PartitionStatus};
 use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use logd_replication::partition::Partition;
 use logd_replication::raft::Throttle;

@@ -4,9 +4,11 @@ use crate::context::MirrorContext;
 use crate::link::Link;
 use logd_cluster::{MirrorCommand, MirrorLoss, MirrorState, TopicId};
 use logd_proto::Uuid;
-use logd_proto::rpc::internal::mirror::{Finding, FindingCause};
-use logd_proto::rpc::mirror_completeness::{COMPACTED, ObstacleKind, describe_missed};
+use logd_proto::rpc::mirror::{Finding, FindingCause};
+use logd_proto::rpc::mirror_completeness::{ObstacleKind, describe_missed};
 use tonic::Status;
+
+const COMPACTED: &str = "the source compacted records before they were copied";
 
 /// The losses of one mirror topic, as this broker knows them.
 #[derive(Clone, Copy)]
@@ -126,7 +128,7 @@ pub fn describe_loss(topic: &str, state: &MirrorState, loss: &MirrorLoss) -> Fin
         MirrorLoss::Compacted { .. } => FindingCause::Compaction,
         MirrorLoss::Missed { .. } | MirrorLoss::Refused { .. } => FindingCause::Other,
     };
-    kind.typed_finding(format!("topic {topic}"), message)
+    kind.finding(format!("topic {topic}"), message)
         .with_cause(cause, topic, None)
 }
 

@@ -5,7 +5,7 @@ use crate::context::MirrorContext;
 use crate::source::Source;
 use crate::supervisor;
 use logd_cluster::MIRROR_CLIENT_ID;
-use logd_proto::rpc::internal::mirror::mirror_server::{Mirror, MirrorServer};
+use logd_proto::rpc::mirror::mirror_server::{Mirror, MirrorServer};
 use logd_service::{BindContext, OptionalService, ServiceError, StartContext};
 use parking_lot::Mutex;
 use std::sync::Arc;

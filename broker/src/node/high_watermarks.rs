@@ -7,7 +7,7 @@ use crate::consumer_groups::{HighWatermarkSource, HighWatermarks, Name, Watermar
 use crate::partition::Registry;
 use futures_util::future::join_all;
 use logd_proto::Uuid;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;

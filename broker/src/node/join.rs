@@ -16,7 +16,7 @@ use crate::peers::{Connector, FailureDetector, PeerServerContext, Peers, TunnelA
 use crate::raft::{Exchange, Links, ReceiverLimits, Throttle};
 use crate::tasks::TaskSupervisor;
 use logd_network::authorizer::Authorizer;
-use logd_proto::rpc::internal::admin::Search;
+use logd_proto::rpc::admin::Search;
 use logd_storage::Disk;
 use std::sync::Arc;
 use std::time::Duration;

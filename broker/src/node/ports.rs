@@ -13,7 +13,7 @@ use crate::tasks::TaskSupervisor;
 use crate::tls::{CertificateReloader, Certificates};
 use logd_kafka::server::KafkaListener;
 use logd_network::http::MountPoint;
-use logd_proto::rpc::internal::admin::admin_server::AdminServer;
+use logd_proto::rpc::admin::admin_server::AdminServer;
 use logd_service::{BindContext, Bound, ServiceError, certified_host};
 use logd_storage::Disk;
 use std::net::SocketAddr;

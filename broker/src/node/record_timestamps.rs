@@ -6,7 +6,7 @@ use crate::cluster::{BrokerQuery, Cluster};
 use crate::consumer_groups::{Name, RecordTimestamps, TimestampSource};
 use crate::partition::{LogPosition, Registry, record_timestamps};
 use futures_util::future::join_all;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;

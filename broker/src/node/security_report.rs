@@ -7,7 +7,7 @@ use crate::config::start::{Acls, TlsMode};
 use crate::operator::SecurityReporter;
 use logd_kafka::api::Services;
 use logd_network::SharedLimits;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;

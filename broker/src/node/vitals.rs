@@ -3,7 +3,7 @@
 use crate::cluster::SeedMonitor;
 use crate::metrics;
 use crate::operator::Vitals;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use logd_storage::Disk;
 use std::sync::Arc;
 

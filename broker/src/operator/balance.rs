@@ -2,7 +2,7 @@
 
 use super::{Ready, planned, status};
 use crate::cluster::{BrokerUsage, LoadRebalance};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use tonic::Status;
 
 impl Ready {

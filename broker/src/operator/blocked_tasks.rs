@@ -3,7 +3,7 @@
 use super::Ready;
 use crate::cluster::QueryError;
 use crate::partition::list_blocked_tasks;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 
 const TASKS_PER_BROKER_MAX: usize = 1_000;
 

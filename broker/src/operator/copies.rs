@@ -2,7 +2,7 @@
 
 use super::Ready;
 use crate::cluster::{QueryError, sum_copies};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 
 impl Ready {
     pub(super) async fn list_copies(

@@ -4,7 +4,7 @@
 use super::Ready;
 use crate::cluster::{BrokerInfo, ClusterState, Duty, MemberState, QueryError, QuorumState};
 use futures_util::future::join_all;
-use logd_proto::rpc::internal::admin::{self as api};
+use logd_proto::rpc::admin::{self as api};
 use std::sync::atomic::Ordering;
 
 /// How many failed replicas one broker names: enough to see that a whole disk is damaged.
@@ -80,7 +80,7 @@ impl Ready {
             (
                 p.topic_id(),
                 p.index(),
-                api::FailedReplica::STALLED.into(),
+                "stalled: writes are waiting and none is committed".into(),
                 true,
             )
         });

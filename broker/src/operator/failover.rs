@@ -2,7 +2,7 @@
 
 use super::Ready;
 use crate::cluster::{FailoverStatus, QueryError};
-use logd_proto::rpc::internal::admin::{self as api};
+use logd_proto::rpc::admin::{self as api};
 
 impl Ready {
     pub(super) async fn list_failovers(

@@ -2,7 +2,7 @@
 
 use super::Ready;
 use crate::cluster::LoadReport;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 
 impl Ready {
     pub(super) fn describe_load(&self) -> api::DescribeLoadResponse {

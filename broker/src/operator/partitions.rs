@@ -5,7 +5,7 @@ use crate::cluster::{ClusterState, Topic};
 use crate::partition::{epoch_of, record_timestamps};
 use futures_util::future::join_all;
 use logd_proto::Uuid;
-use logd_proto::rpc::internal::admin::{self as api};
+use logd_proto::rpc::admin::{self as api};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::Status;

@@ -1,7 +1,7 @@
 //! Fragile replica placements, and decommissionings that cannot proceed.
 
 use super::Ready;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 
 const PROBLEMS_MAX: usize = 1_000;
 

@@ -8,7 +8,7 @@
 
 use super::{Ready, status};
 use crate::cluster::{Held, Topic, decide_recovery};
-use logd_proto::rpc::internal::admin::{self as api};
+use logd_proto::rpc::admin::{self as api};
 use tonic::Status;
 
 /// A broker's replica, for another broker and for an operator.

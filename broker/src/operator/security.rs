@@ -1,7 +1,7 @@
 //! How brokers are secured, who uses them, and whom they refused.
 
 use super::{OperatorService, Ready};
-use logd_proto::rpc::internal::admin::{self as api};
+use logd_proto::rpc::admin::{self as api};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::Status;

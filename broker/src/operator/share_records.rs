@@ -2,7 +2,7 @@
 
 use super::Ready;
 use logd_proto::ErrorCode;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use logd_share::ShareGroups;
 use tonic::Status;
 

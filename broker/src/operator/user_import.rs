@@ -2,7 +2,7 @@
 
 use crate::access::{AUDIT, StoredKeys, USER_BYTES_MAX, UserChange, Users, shortened};
 use crate::cluster::AlterAccessError;
-use logd_proto::rpc::internal::admin::{self as api, UserImportAction as Action};
+use logd_proto::rpc::admin::{self as api, UserImportAction as Action};
 use logd_proto::scram::{ITERATIONS, Keys, Mechanism};
 use logd_service::{OperatorAuthorizer, OperatorPermission};
 use std::collections::BTreeMap;

@@ -17,9 +17,9 @@ use logd::peers::{
     RpcListener,
 };
 use logd::raft::{DiskId, Exchange, Links, Throttle};
+use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::broker_client::BrokerClient;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1 as rpc;
 use logd_storage::vfs::RealFs;
 use logd_storage::{Captured, Disk, DiskOptions, OpenError, StateSource};
 use std::collections::BTreeMap;

@@ -5,8 +5,8 @@ use crate::common::requests::{DELETE, SET, alter_or_try};
 use crate::common::{Broker, free_addresses, free_port, grpc, until, until_seen};
 use crate::secure_cluster::{seeds, set};
 use crate::secure_files::is_served;
-use logd_proto::rpc::internal::admin::admin_client::AdminClient;
-use logd_proto::rpc::internal::admin::{HealthRequest, HealthResponse};
+use logd_proto::rpc::admin::admin_client::AdminClient;
+use logd_proto::rpc::admin::{HealthRequest, HealthResponse};
 
 const WITHOUT_TLS: [(&str, &str); 5] = [
     ("LOGD_TLS__CERT_FILE", ""),

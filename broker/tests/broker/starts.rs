@@ -353,7 +353,7 @@ async fn no_broker_of_a_new_cluster_serves_before_every_seed_has_registered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seed_is_reported_once_its_broker_is_decommissioned() {
-    use logd_proto::rpc::internal::admin::admin_client::AdminClient;
+    use logd_proto::rpc::admin::admin_client::AdminClient;
     let mut members = Broker::cluster(3).start().await;
     let mut removed = members.remove(2);
     let stale_seeds = async || {

@@ -11,8 +11,8 @@ use logd_base::config::topic::TopicConfig;
 use logd_cluster::{
     BrokerQuery, Cluster, Command, CommandError, QUERY_RESPONSE_BYTES_MAX, RemoteCommand, Topic,
 };
-use logd_proto::rpc::internal::backup::backup_client::BackupClient;
-use logd_proto::rpc::internal::backup::{MetadataStatus, UploadMode};
+use logd_proto::rpc::backup::backup_client::BackupClient;
+use logd_proto::rpc::backup::{MetadataStatus, UploadMode};
 use logd_replication::partition::Registry;
 use logd_replication::raft::Throttle;
 use logd_storage::{Disk, LogKey};

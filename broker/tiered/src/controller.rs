@@ -9,7 +9,7 @@ use crate::ownership::Ownership;
 use bytes::Bytes;
 use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_cluster::{PinnedBucket, QueryError, RemoteCommand, TopicId, finished_restores};
-use logd_proto::rpc::internal::backup::CheckBucketRequest;
+use logd_proto::rpc::backup::CheckBucketRequest;
 use logd_service::now_ms;
 use std::collections::{BTreeMap, BTreeSet};
 use tracing::info;

@@ -5,7 +5,7 @@
 use crate::context::TieredContext;
 use logd_base::config::topic::{BACKUP, Overlay, RemotePolicy, Source, TopicConfig, TopicDefaults};
 use logd_cluster::ClusterState;
-use logd_proto::rpc::internal::backup::DescribeTopicDefaultsRequest;
+use logd_proto::rpc::backup::DescribeTopicDefaultsRequest;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
 //! Errors, worded for operators.
 
 use logd_base::metrics;
-use logd_proto::rpc::backup_completeness::DELETION_FAILED;
-use logd_proto::rpc::internal::backup::{ErrorKind, StatusError};
+use logd_proto::rpc::backup::{ErrorKind, StatusError};
 use std::fmt::Display;
 use tonic::Status;
 
@@ -28,7 +27,7 @@ pub enum RemoteError {
     #[error("{0}")]
     Failed(String),
     /// A failure that does not affect the backup.
-    #[error("{DELETION_FAILED}{0}")]
+    #[error("deleting unused objects: {0}")]
     Deletion(String),
 }
 

@@ -8,7 +8,7 @@ use crate::reader::RemoteReader;
 use crate::supervisor;
 use logd_base::tasks::TaskSupervisor;
 use logd_coordinator::RegistrationError;
-use logd_proto::rpc::internal::backup::backup_server::{Backup, BackupServer};
+use logd_proto::rpc::backup::backup_server::{Backup, BackupServer};
 use logd_replication::raft::Throttle;
 use logd_service::{BindContext, BrokerContext, OptionalService, ServiceError, StartContext};
 use parking_lot::Mutex;

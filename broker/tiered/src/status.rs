@@ -7,8 +7,8 @@ use crate::losses;
 use logd_base::metrics::{self, RemoteGauges};
 use logd_cluster::{ClusterState, Topic, TopicId, TopicRestore};
 use logd_proto::Uuid;
-use logd_proto::rpc::backup_completeness::{ProblemKind, UNDER_REPLICATED};
-use logd_proto::rpc::internal::backup::{self as api, UploadMode};
+use logd_proto::rpc::backup::{self as api, UploadMode};
+use logd_proto::rpc::backup_completeness::ProblemKind;
 use logd_replication::partition::Partition;
 use logd_service::now_ms;
 use std::collections::{BTreeMap, BTreeSet};
@@ -271,7 +271,7 @@ pub fn cluster_status(
     };
     let (mut led, mut copies) = (BTreeMap::new(), Vec::new());
     for report in reports {
-        for error in report.classified_errors() {
+        for error in report.error_details {
             status.add_error(error);
         }
         led.extend(
@@ -383,7 +383,11 @@ fn stopped_brokers(context: &TieredContext, topic: &Topic) -> Option<(String, bo
             && claim.is_some_and(|claim| claim.settled_at > 0 && claim.in_sync.len() >= live.len());
         stopped.extend(down);
     }
-    let prefix = if is_available { UNDER_REPLICATED } else { "" };
+    let prefix = if is_available {
+        "under-replicated: "
+    } else {
+        ""
+    };
     let names: Vec<_> = stopped
         .iter()
         .map(|node| format!("broker {node}"))

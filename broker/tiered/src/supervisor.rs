@@ -8,7 +8,7 @@ use crate::remote_partition::log_key;
 use crate::{losses, restore, status};
 use logd_cluster::LossCause;
 use logd_proto::Uuid;
-use logd_proto::rpc::internal::backup::UploadMode;
+use logd_proto::rpc::backup::UploadMode;
 use logd_replication::partition::Partition;
 use logd_service::now_ms;
 use logd_storage::LogKey;

@@ -11,7 +11,7 @@ use logd_base::config::start::{Config, RawConfig, RemoteConfig};
 use logd_base::config::topic::TopicConfig;
 use logd_proto::Uuid;
 use logd_proto::record_batch::{BatchBuilder, BatchHeader, HEADER_BYTES, patched_header};
-use logd_proto::rpc::internal::backup::UploadMode;
+use logd_proto::rpc::backup::UploadMode;
 use logd_replication::partition::{
     Manifest, ObjectId, Partition, RangeSummary, RemoteLog, RemoteRead, RemoteStorage, TimeQuery,
 };

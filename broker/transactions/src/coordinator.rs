@@ -15,8 +15,8 @@ use logd_coordinator::{
     ClientAccess, CoordinatorError, Lease, Producer, RefusalPolicy, RegistrationError, Route,
     Runtime, Service, ServiceSpec, ShardFactory, StandbyPolicy, TopicInfo,
 };
+use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1 as rpc;
 use logd_replication::partition::VerificationError;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

@@ -8,7 +8,7 @@ use crate::coordinator::TransactionCoordinator;
 use futures_util::future::join_all;
 use logd_base::metrics;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::{AskProducer, ProducerSought};
+use logd_proto::rpc::peer::{AskProducer, ProducerSought};
 use logd_replication::partition::{MarkerRequest, OpenTransaction, Partition};
 use logd_replication::raft::DiskId;
 use std::collections::{BTreeSet, HashMap};

@@ -6,9 +6,9 @@ use crate::shard::{Message, Request};
 use logd_coordinator::{
     CoordinatorError, Host, PeerCodec, Producer, Responder, Route, RoutedRequest,
 };
+use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1 as rpc;
-use logd_proto::rpc::v1::transaction::Refused;
+use logd_proto::rpc::peer::transaction::Refused;
 use logd_replication::partition::VerificationError;
 
 #[derive(Debug, Clone)]

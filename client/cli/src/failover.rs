@@ -2,7 +2,7 @@
 
 use logctl_common::args::PartitionName;
 use logctl_common::output::{Out, escaped};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 use tonic::Code;
 

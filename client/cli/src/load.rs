@@ -3,7 +3,7 @@
 use indicatif::HumanBytes;
 use logctl_common::failure::Failure;
 use logctl_common::output::or_dash;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 use tonic::Code;
 

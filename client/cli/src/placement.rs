@@ -2,7 +2,7 @@
 //!
 //! They are warnings, so that a deliberate placement cannot stop a rolling restart.
 
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 use tonic::Code;
 

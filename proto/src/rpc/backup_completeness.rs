@@ -4,13 +4,12 @@
 //! excluded with `logd.backup.enable=false`.
 //! What is unknown counts as missing. Records that wait for their regular upload make it incomplete, but are no [`Problem`].
 
-use super::backup as released;
-use super::internal::backup::{
+use super::backup::{
     ErrorKind, PartitionStatus, StatusError, StatusResponse, TopicRestore, UploadMode,
 };
-use super::internal::convert;
-use super::legacy_findings::error_kind;
-pub use super::legacy_findings::{DATA_LOSS, DELETION_FAILED, UNDER_REPLICATED};
+
+/// Begins the message of an error of the kind [`ErrorKind::Loss`].
+pub const DATA_LOSS: &str = "data loss: ";
 
 /// Uploads are overdue this long after the upload interval, as in the alert `LogdRemoteUploadLag`.
 const OVERDUE_MS: i64 = 900_000;
@@ -85,11 +84,6 @@ impl Problem {
 }
 
 impl ProblemKind {
-    /// Classifies an error of a status or of one of its partitions.
-    pub fn of_error(error: &str) -> Self {
-        Self::of_kind(error_kind(error))
-    }
-
     /// A kind that this release does not know is read as unspecified.
     fn of_kind(kind: ErrorKind) -> Self {
         match kind {
@@ -119,10 +113,7 @@ impl StatusError {
 
 impl PartitionStatus {
     fn problem_kind(&self) -> Option<ProblemKind> {
-        match self.error_kind == ErrorKind::Unspecified as i32 {
-            true => (!self.error.is_empty()).then(|| ProblemKind::of_error(&self.error)),
-            false => Some(ProblemKind::of_kind(self.error_kind())),
-        }
+        (!self.error.is_empty()).then(|| ProblemKind::of_kind(self.error_kind()))
     }
 
     /// Whether the bucket has a catalog, and that has reached this log start and this end.
@@ -176,6 +167,12 @@ impl PartitionStatus {
 }
 
 impl StatusResponse {
+    /// Adds an error to `error_details`, and its message to `errors`.
+    pub fn add_error(&mut self, error: StatusError) {
+        self.errors.push(error.message.clone());
+        self.error_details.push(error);
+    }
+
     /// The bytes in the bucket of each uploaded topic; `None` if the leader of one of its partitions did not respond.
     pub fn remote_sizes(&self) -> std::collections::HashMap<String, Option<u64>> {
         let mut sizes = std::collections::HashMap::new();
@@ -193,8 +190,8 @@ impl StatusResponse {
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         let mut add = |kind, message| problems.push(Problem { kind, message });
-        for error in self.classified_errors() {
-            add(error.problem_kind(), error.message);
+        for error in &self.error_details {
+            add(error.problem_kind(), error.message.clone());
         }
         if !self.bucket_error.is_empty() {
             add(ProblemKind::Failing, self.bucket_error.clone());
@@ -240,52 +237,6 @@ impl StatusResponse {
     }
 }
 
-impl released::PartitionStatus {
-    /// Whether the bucket has a catalog, and that has reached this log start and this end.
-    pub fn has_uploaded(&self, log_start: i64, end: i64) -> bool {
-        convert::<PartitionStatus>(self).has_uploaded(log_start, end)
-    }
-
-    /// The worst state that applies.
-    pub fn state(&self) -> UploadState {
-        convert::<PartitionStatus>(self).state()
-    }
-
-    /// The state in words, with any error.
-    pub fn explanation(&self) -> String {
-        convert::<PartitionStatus>(self).explanation()
-    }
-
-    /// The partition's name and its explanation.
-    pub fn summary(&self) -> String {
-        convert::<PartitionStatus>(self).summary()
-    }
-}
-
-impl released::TopicRestore {
-    /// Whether the restore has done all that it can until stopped brokers return.
-    pub fn is_under_replicated(&self) -> bool {
-        convert::<TopicRestore>(self).is_under_replicated()
-    }
-}
-
-impl released::StatusResponse {
-    /// The bytes in the bucket of each uploaded topic; `None` if the leader of one of its partitions did not respond.
-    pub fn remote_sizes(&self) -> std::collections::HashMap<String, Option<u64>> {
-        convert::<StatusResponse>(self).remote_sizes()
-    }
-
-    /// The most urgent first.
-    pub fn problems(&self) -> Vec<Problem> {
-        convert::<StatusResponse>(self).problems()
-    }
-
-    /// Whether nothing waits for its upload, and no problem affects the backup.
-    pub fn is_complete(&self) -> bool {
-        convert::<StatusResponse>(self).is_complete()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::ProblemKind::*;
@@ -299,7 +250,7 @@ mod tests {
             (ErrorKind::Deletion as i32, [Deletion, Deletion]),
             (99, [Failing, Failing]),
         ] {
-            for message in ["scrambled", DATA_LOSS, DELETION_FAILED] {
+            for message in ["scrambled", DATA_LOSS] {
                 let mut status = StatusResponse {
                     partitions: vec![PartitionStatus {
                         leader: Some(1),
@@ -347,7 +298,10 @@ mod tests {
             };
         check(|_| {}, &[], true);
         check(
-            |s| s.partitions[0].error = DELETION_FAILED.into(),
+            |s| {
+                s.partitions[0].error = "denied".into();
+                s.partitions[0].set_error_kind(ErrorKind::Deletion);
+            },
             &[Deletion],
             true,
         );
@@ -376,7 +330,13 @@ mod tests {
         check(|s| s.bucket_error = "gone".into(), &[Failing], false);
         check(|s| s.restores.push(Default::default()), &[Restoring], false);
         check(
-            |s| s.errors = vec!["denied".into(), DATA_LOSS.into()],
+            |s| {
+                s.add_error(StatusError::failure("denied".into()));
+                s.add_error(StatusError {
+                    kind: ErrorKind::Loss.into(),
+                    ..Default::default()
+                });
+            },
             &[Loss, Failing],
             false,
         );

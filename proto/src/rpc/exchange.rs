@@ -4,9 +4,8 @@
 //! not copied on the way out, and on the way in only if they arrive in several pieces.
 //! Not here: connections, and everything else that brokers say.
 
-use super::peer;
-use super::v1::group_message::Kind;
-use super::v1::{AppendRequest, Entry, Envelope, GroupMessage, envelope::Body};
+use super::peer::group_message::Kind;
+use super::peer::{AppendRequest, Entry, Envelope, GroupMessage, envelope::Body};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
@@ -64,12 +63,10 @@ impl Encoder {
     }
 
     /// Appends a message with its prefix.
-    pub fn push(&mut self, envelope: peer::Envelope) {
+    pub fn push(&mut self, envelope: Envelope) {
         self.prefix(envelope.encoded_len());
         match envelope.body {
-            Some(peer::envelope::Body::Group(group)) if self.references(&group) => {
-                self.group(envelope.id, group)
-            }
+            Some(Body::Group(group)) if self.references(&group) => self.group(envelope.id, group),
             _ => envelope.encode_raw(&mut self.open),
         }
     }
@@ -286,7 +283,7 @@ impl Buf for Chain {
 
 #[cfg(test)]
 mod tests {
-    use super::super::v1::{LogId, Vote};
+    use super::super::peer::{LogId, Vote};
     use super::*;
     use proptest::prelude::*;
 
@@ -324,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn small_appends_share_a_piece_and_decode_with_the_released_types() {
+    fn small_appends_share_a_piece_and_decode_as_they_were_sent() {
         let sent = [
             append(&[1_024]),
             append(&[]),
@@ -333,7 +330,7 @@ mod tests {
         ];
         let mut encoder = Encoder::new(16 << 10);
         for envelope in &sent {
-            encoder.push(peer::Envelope::decode(&envelope.encode_to_vec()[..]).unwrap());
+            encoder.push(envelope.clone());
         }
         let (bytes, pieces) = (encoder.bytes(), encoder.finish());
         assert_eq!((pieces.len(), joined(pieces.clone()).len()), (3, bytes));
@@ -351,7 +348,7 @@ mod tests {
     fn other_readers_understand_what_goes_out() {
         let done = Envelope {
             id: 1,
-            body: Some(Body::Done(super::super::v1::Done {})),
+            body: Some(Body::Done(super::super::peer::Done {})),
         };
         for envelope in [
             append(&[]),

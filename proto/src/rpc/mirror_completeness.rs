@@ -1,14 +1,10 @@
-//! What a link lacks before its source can be switched off. Pure, and not a stable interface.
+//! What a link lacks before its source can be switched off. These functions are pure.
 //!
-//! The broker's commands and metrics, `logctl` and the console all judge a link by [`link_obstacles`].
+//! The broker's commands and metrics, `logctl` and the console all assess a link with [`link_obstacles`].
 
-use super::internal::convert;
-use super::internal::mirror::{
+use super::mirror::{
     Finding, FindingCause, FindingKind, LinkStatus, PartitionStatus, TopicState, TopicStatus,
 };
-use super::legacy_findings::FINDING_PREFIXES;
-pub use super::legacy_findings::{COMPACTED, OFFSET_CONFLICT};
-use super::mirror as released;
 use std::fmt;
 
 /// After this long without an answer from the source, its last known end says nothing.
@@ -83,29 +79,19 @@ impl ObstacleKind {
         self != Transaction && self.blocks_promotion(accepts_data_loss)
     }
 
-    /// [`Self::typed_finding`] as the released message.
-    pub fn finding(
-        self,
-        subject: impl fmt::Display,
-        message: impl fmt::Display,
-    ) -> released::Finding {
-        convert(&self.typed_finding(subject, message))
-    }
-
     /// An obstacle for [`LinkStatus::findings`].
-    pub fn typed_finding(self, subject: impl fmt::Display, message: impl fmt::Display) -> Finding {
-        let kind = match self {
-            Transaction | Waiting => FindingKind::Waiting,
-            Refused => FindingKind::Refused,
-            Unknown => FindingKind::Unknown,
-            Blocked | Failure => FindingKind::Blocked,
-            Missed | Loss => FindingKind::Loss,
+    pub fn finding(self, subject: impl fmt::Display, message: impl fmt::Display) -> Finding {
+        let (kind, prefix) = match self {
+            Transaction | Waiting => (FindingKind::Waiting, "waiting: "),
+            Refused => (FindingKind::Refused, "refused writes: "),
+            Unknown => (FindingKind::Unknown, "unknown: "),
+            Blocked | Failure => (FindingKind::Blocked, ""),
+            Missed | Loss => (FindingKind::Loss, "data loss: "),
         };
-        let prefix = FINDING_PREFIXES.iter().find(|(of, _)| *of == kind);
         Finding {
             is_blocker: self >= Blocked,
             subject: subject.to_string(),
-            message: format!("{}{message}", prefix.map_or("", |(_, prefix)| prefix)),
+            message: format!("{prefix}{message}"),
             kind: kind.into(),
             ..Finding::default()
         }
@@ -126,15 +112,14 @@ impl Finding {
 
     /// Whether a new comparison of these topics with the source must keep the finding, because it could not find it again.
     pub fn outlasts_refresh(&self, topics: &std::collections::BTreeSet<String>) -> bool {
-        let finding = self.classified();
-        let is_remembered = match FindingCause::try_from(finding.cause) {
+        let is_remembered = match FindingCause::try_from(self.cause) {
             Ok(FindingCause::OffsetConflict | FindingCause::Compaction) | Err(_) => true,
             Ok(FindingCause::Other | FindingCause::OpenTransaction) => matches!(
-                FindingKind::try_from(finding.kind),
+                FindingKind::try_from(self.kind),
                 Ok(FindingKind::Refused) | Err(_)
             ),
         };
-        is_remembered && (finding.topic.is_empty() || topics.contains(&finding.topic))
+        is_remembered && (self.topic.is_empty() || topics.contains(&self.topic))
     }
 }
 
@@ -161,14 +146,9 @@ impl Obstacle {
         }
     }
 
-    /// [`Self::of_typed_finding`] for the released message.
-    pub fn of_finding(finding: &released::Finding) -> Option<Self> {
-        Self::of_typed_finding(&convert(finding))
-    }
-
     /// `None` for a mere note.
-    pub fn of_typed_finding(finding: &Finding) -> Option<Self> {
-        let kind = match finding.classified().kind() {
+    pub fn of_finding(finding: &Finding) -> Option<Self> {
+        let kind = match finding.kind() {
             FindingKind::Note => return None,
             FindingKind::Waiting => Waiting,
             FindingKind::Refused => Refused,
@@ -204,7 +184,7 @@ pub fn link_obstacles(link: &LinkStatus) -> Vec<Obstacle> {
             .iter()
             .map(|error| Obstacle::new(Failure, "link", error)),
     );
-    all.extend(link.findings.iter().filter_map(Obstacle::of_typed_finding));
+    all.extend(link.findings.iter().filter_map(Obstacle::of_finding));
     if link.offsets_age_ms.is_none() {
         all.push(Obstacle::new(
             Unknown,
@@ -300,18 +280,6 @@ pub fn worst_obstacles(link: &LinkStatus) -> std::collections::BTreeMap<String, 
     worst
 }
 
-/// [`link_obstacles`] for the released message.
-pub fn obstacles(link: &released::LinkStatus) -> Vec<Obstacle> {
-    link_obstacles(&convert(link))
-}
-
-/// [`worst_obstacles`] for the released message.
-pub fn worst_by_subject(
-    link: &released::LinkStatus,
-) -> std::collections::BTreeMap<String, Obstacle> {
-    worst_obstacles(&convert(link))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -370,40 +338,35 @@ mod tests {
         assert_eq!(promoted, [Loss, Missed]);
     }
 
-    /// As it is, with a misleading message, and as an older broker sends it.
-    fn variants(finding: Finding) -> [Finding; 3] {
-        let scrambled = Finding {
-            message: format!("unknown: {COMPACTED} in orders-0"),
+    /// The finding as it is, and with a message that suggests another kind.
+    fn variants(finding: Finding) -> [Finding; 2] {
+        let misleading = Finding {
+            message: "unknown: compacted in orders-0".into(),
             ..finding.clone()
         };
-        let untyped = Finding {
-            kind: 0,
-            ..finding.clone().with_cause(FindingCause::Other, "", None)
-        };
-        [finding, scrambled, untyped]
+        [finding, misleading]
     }
 
     #[test]
     fn a_remembered_finding_blocks_only_its_own_topic() {
-        let conflict = format!("its offset in orders-eu-0 {OFFSET_CONFLICT}");
         for (finding, cause, is_kept) in [
             (
-                Loss.typed_finding("group g", conflict),
+                Loss.finding("group g", "its offset changed"),
                 FindingCause::OffsetConflict,
                 true,
             ),
             (
-                Waiting.typed_finding("topic orders-eu", COMPACTED),
+                Waiting.finding("topic orders-eu", "compacted"),
                 FindingCause::Compaction,
                 true,
             ),
             (
-                Refused.typed_finding("topic orders-eu", "a client"),
+                Refused.finding("topic orders-eu", "a client"),
                 FindingCause::Other,
                 true,
             ),
             (
-                Loss.typed_finding("topic orders-eu", "starts late"),
+                Loss.finding("topic orders-eu", "starts late"),
                 FindingCause::Other,
                 false,
             ),
@@ -414,20 +377,6 @@ mod tests {
                 assert_eq!(kept, [false, is_kept], "{finding:?}");
             }
         }
-    }
-
-    #[test]
-    fn the_released_messages_give_the_same_obstacles() {
-        let link = released::LinkStatus {
-            findings: vec![Loss.finding("group g", "why")],
-            ..released::LinkStatus::default()
-        };
-        assert!(
-            obstacles(&link)
-                .iter()
-                .any(|obstacle| obstacle.kind == Loss)
-        );
-        assert_eq!(worst_by_subject(&link)["group g"].kind, Loss);
     }
 
     #[test]
@@ -443,13 +392,14 @@ mod tests {
     #[test]
     fn a_finding_keeps_its_kind() {
         for kind in [Waiting, Refused, Unknown, Blocked, Loss] {
-            for finding in variants(kind.typed_finding("group g", "why")) {
+            for finding in variants(kind.finding("group g", "why")) {
                 assert_eq!(kinds(|link, _, _| link.findings.push(finding)), [kind]);
             }
         }
-        assert_eq!(
-            kinds(|link, _, _| link.findings.push(Finding::default())),
-            []
-        );
+        let note = Finding {
+            kind: FindingKind::Note.into(),
+            ..Finding::default()
+        };
+        assert_eq!(kinds(|link, _, _| link.findings.push(note)), []);
     }
 }

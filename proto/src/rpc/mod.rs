@@ -1,15 +1,11 @@
-//! What brokers say to each other, over gRPC: types and stubs generated from `proto/*.proto` by `logd-proto-codegen`.
+//! logd's gRPC messages, clients and servers, which `logd-proto-codegen` generates from `proto/*.proto`.
 //!
-//! Invariant: fields are only added; [`PROTOCOL_VERSION`] rises when an old broker would misread.
-//!
-//! Not here: connections, deadlines, and what the calls do.
+//! A field's number is never reused, and [`PROTOCOL_VERSION`] rises if an older broker would misread a message. The broker's crates
+//! own the connections and implement the calls.
 
 pub mod backup_completeness;
+mod display;
 pub mod exchange;
-#[doc(hidden)]
-pub mod internal;
-mod legacy_findings;
-#[doc(hidden)]
 pub mod mirror_completeness;
 
 /// The version of the broker-to-broker protocol this build speaks. 2 knows that the metadata group may have been
@@ -22,131 +18,35 @@ pub const PROTOCOL_OF_LINEAGES: u32 = 2;
 /// The oldest version it still understands.
 pub const PROTOCOL_VERSION_MIN: u32 = 1;
 
-/// Version 1 of the protocol.
-#[allow(
-    missing_docs,
-    missing_debug_implementations,
-    clippy::all,
-    clippy::pedantic
-)]
-#[allow(
-    clippy::unwrap_used,
-    clippy::arithmetic_side_effects,
-    clippy::indexing_slicing
-)]
-pub mod v1 {
-    include!("generated/logd.rpc.v1.rs");
-}
-
-/// The envelope and service of [`v1`] with the messages added since 7423c59. The encoding is the same.
-#[allow(
-    missing_docs,
-    missing_debug_implementations,
-    clippy::all,
-    clippy::pedantic
-)]
-#[allow(
-    clippy::unwrap_used,
-    clippy::arithmetic_side_effects,
-    clippy::indexing_slicing
-)]
-pub mod peer {
-    include!("generated/peer/logd.rpc.v1.rs");
-}
-
-/// What an operator asks of a cluster, version 1.
-#[allow(
-    missing_docs,
-    missing_debug_implementations,
-    clippy::all,
-    clippy::pedantic
-)]
-#[allow(
-    clippy::unwrap_used,
-    clippy::arithmetic_side_effects,
-    clippy::indexing_slicing
-)]
-pub mod admin {
-    include!("generated/logd.admin.v1.rs");
-
-    impl FailedReplica {
-        /// The reason given for a leader that has writes waiting and commits none.
-        pub const STALLED: &str = "stalled: writes are waiting and none is committed";
-
-        /// Whether this is a stalled leader, which may recover, and not a replica that stopped.
-        pub fn is_stalled(&self) -> bool {
-            self.why.starts_with("stalled:")
+macro_rules! generated {
+    ($($(#[$doc:meta])* $module:ident = $file:literal;)+) => {$(
+        $(#[$doc])*
+        #[allow(missing_docs, missing_debug_implementations, clippy::all, clippy::pedantic)]
+        #[allow(clippy::unwrap_used, clippy::arithmetic_side_effects, clippy::indexing_slicing)]
+        pub mod $module {
+            include!($file);
         }
-    }
+    )+};
 }
 
-/// Streams between brokers that each carry one client's connection.
-#[allow(
-    missing_docs,
-    missing_debug_implementations,
-    clippy::all,
-    clippy::pedantic
-)]
-#[allow(
-    clippy::unwrap_used,
-    clippy::arithmetic_side_effects,
-    clippy::indexing_slicing
-)]
-pub mod tunnel {
-    include!("generated/logd.tunnel.v1.rs");
-}
-
-/// Administration of the object store: access keys and buckets.
-#[allow(
-    missing_docs,
-    missing_debug_implementations,
-    clippy::all,
-    clippy::pedantic
-)]
-#[allow(
-    clippy::unwrap_used,
-    clippy::arithmetic_side_effects,
-    clippy::indexing_slicing
-)]
-pub mod s3 {
-    include!("generated/logd.s3.v1.rs");
-}
-
-/// Tiered storage, backup and restore.
-#[allow(
-    missing_docs,
-    missing_debug_implementations,
-    clippy::all,
-    clippy::pedantic
-)]
-#[allow(
-    clippy::unwrap_used,
-    clippy::arithmetic_side_effects,
-    clippy::indexing_slicing
-)]
-pub mod backup {
-    include!("generated/logd.backup.v1.rs");
-}
-
-/// Mirroring from other clusters.
-#[allow(
-    missing_docs,
-    missing_debug_implementations,
-    clippy::all,
-    clippy::pedantic
-)]
-#[allow(
-    clippy::unwrap_used,
-    clippy::arithmetic_side_effects,
-    clippy::indexing_slicing
-)]
-pub mod mirror {
-    include!("generated/logd.mirror.v1.rs");
+generated! {
+    /// The inter-broker protocol.
+    peer = "generated/logd.rpc.v1.rs";
+    /// Streams between brokers that each carry one client's connection.
+    tunnel = "generated/logd.tunnel.v1.rs";
+    /// The admin API, which `logctl` and the console call.
+    admin = "generated/logd.admin.v1.rs";
+    /// Administration of the object store: access keys and buckets.
+    s3 = "generated/logd.s3.v1.rs";
+    /// Tiered storage, backup and restore.
+    backup = "generated/logd.backup.v1.rs";
+    /// Mirroring from other clusters.
+    mirror = "generated/logd.mirror.v1.rs";
 }
 
 #[cfg(test)]
 mod tests {
-    use super::v1::{IdentifyRequest, Identity};
+    use super::peer::{IdentifyRequest, Identity};
     use prost::Message;
 
     #[test]

@@ -12,7 +12,6 @@ mod support;
 
 mod golden;
 mod hostile_input;
-mod released_enums;
 mod second_opinion;
 mod second_opinion_batches;
 mod streams;

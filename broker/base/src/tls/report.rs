@@ -3,7 +3,7 @@
 use super::certificates::Certificates;
 use super::identity::broker_names;
 use logd_crypto::{CertificateInfo, trusted_issuer};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use rustls::pki_types::CertificateDer;
 use std::time::UNIX_EPOCH;
 

@@ -6,7 +6,7 @@ use crate::metadata::state::ClusterState;
 use crate::reassignment::sizes::reported_space;
 use logd_base::text::plural;
 use logd_proto::Uuid;
-use logd_proto::rpc::v1::{PartitionLoadResponse, ReplicaLoad};
+use logd_proto::rpc::peer::{PartitionLoadResponse, ReplicaLoad};
 use std::collections::{BTreeMap, HashMap};
 
 /// A write rate that was observed for less time is not used.

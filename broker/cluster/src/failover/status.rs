@@ -5,7 +5,7 @@ use super::rules::{Action, ClusterFacts, Obstacle, ReplicaState, is_ready, next_
 use crate::metadata::machine::METADATA_TOPIC;
 use crate::metadata::state::{ClusterState, Topic};
 use logd_proto::Uuid;
-use logd_proto::rpc::v1 as rpc;
+use logd_proto::rpc::peer as rpc;
 use logd_replication::partition::{Partition, Registry};
 use logd_replication::raft::DiskId;
 use std::sync::Arc;

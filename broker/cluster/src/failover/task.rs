@@ -11,8 +11,8 @@ use crate::metadata::command::{Command, FailoverEnd, FailoverRequest, PartitionF
 use crate::metadata::state::{ClusterState, Topic};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1 as rpc;
 use logd_replication::partition::{Pairing, Partition, Registry};
 use logd_replication::peers::{HEARTBEAT_CHECK, PeerState, SilentPeers};
 use logd_replication::raft::{DiskId, Fence};

@@ -15,7 +15,7 @@ use futures_util::future::{BoxFuture, Fuse, FusedFuture};
 use lag::{CHECK_INTERVAL, MetadataLag, Verdict};
 use logd_base::metrics;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::{MetadataFetchRequest, MetadataFetchResponse};
+use logd_proto::rpc::peer::{MetadataFetchRequest, MetadataFetchResponse};
 use logd_replication::peers::Peers;
 use logd_replication::raft::{DiskId, off_the_loop};
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 
 use super::election::{ElectionHost, GROUPS_PER_REQUEST_MAX, group_id};
 use futures_util::future::join_all;
-use logd_proto::rpc::v1 as rpc;
+use logd_proto::rpc::peer as rpc;
 use logd_replication::partition::Registry;
 use logd_replication::raft::DiskId;
 use std::collections::{BTreeMap, HashMap};

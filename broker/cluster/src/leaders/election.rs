@@ -21,7 +21,7 @@ use futures_util::future::{BoxFuture, FutureExt, join, join_all};
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
-use logd_proto::rpc::v1 as rpc;
+use logd_proto::rpc::peer as rpc;
 use logd_replication::partition::{Partition, Registry};
 use logd_replication::peers::{
     FailureDetector, HEARTBEAT_CHECK, PeerState, PeerStates, SilentPeers,

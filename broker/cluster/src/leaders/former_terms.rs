@@ -5,8 +5,8 @@
 
 use super::manager::LeadershipManager;
 use logd_proto::Uuid;
+use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1 as rpc;
 use logd_replication::raft::lead_after;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 
 use super::manager::LeadershipManager;
 use crate::metadata::level::FeatureLevel;
+use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1 as rpc;
 use logd_replication::peers::PeerStates;
 use logd_replication::raft::DiskId;
 use std::sync::Arc;

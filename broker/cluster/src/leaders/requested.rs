@@ -6,8 +6,8 @@ use super::table::Claim;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
+use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1 as rpc;
 use std::time::Duration;
 
 /// Longer than Raft's transfer timeout, because the target is checked and entries in flight are committed

@@ -19,7 +19,7 @@ use crate::metadata::machine::{METADATA_LOG, Outgrown};
 use logd_base::config::start::TlsMode;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::admin;
-use logd_proto::rpc::v1::{self as rpc, IdentifyRequest, JoinRequest};
+use logd_proto::rpc::peer::{self as rpc, IdentifyRequest, JoinRequest};
 use logd_replication::peers::{Connector, PeerClient, disk_id};
 use logd_replication::raft::{DiskId, OpenError, ProposeError};
 use logd_storage::{Log, LogOptions};

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use logd_base::config::live::DynamicConfig;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::{PartitionLoadRequest, PartitionLoadResponse, ReplicaLoad};
+use logd_proto::rpc::peer::{PartitionLoadRequest, PartitionLoadResponse, ReplicaLoad};
 use logd_replication::partition::Registry;
 use logd_replication::peers::Peers;
 use logd_replication::raft::off_the_loop;

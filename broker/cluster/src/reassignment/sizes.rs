@@ -4,7 +4,7 @@ use crate::leaders::table::Claim;
 use crate::metadata::placement::{BrokerSpace, ClusterSpace};
 use crate::metadata::state::ClusterState;
 use logd_proto::Uuid;
-use logd_proto::rpc::v1::{PartitionLoadResponse, ReplicaLoad};
+use logd_proto::rpc::peer::{PartitionLoadResponse, ReplicaLoad};
 use std::collections::{BTreeMap, HashMap};
 
 /// No working broker reports more bytes, or bytes per second. The planners' sums cannot overflow below it.

@@ -15,7 +15,7 @@ use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
 use logd_base::watch;
 use logd_proto::Uuid;
-use logd_proto::rpc::v1 as rpc;
+use logd_proto::rpc::peer as rpc;
 use logd_replication::peers::{FailureDetector, PeerState, PeerStates};
 use logd_replication::raft::{DiskId, off_the_loop};
 use logd_storage::{Disk, LogKey};

@@ -8,7 +8,7 @@ use axum::response::Response;
 use axum::routing::get;
 use http::StatusCode;
 use logd_client_core::TopicInfo;
-use logd_proto::rpc::internal::admin;
+use logd_proto::rpc::admin;
 use serde::Serialize;
 
 use super::{health_without_controller, may_describe_cluster, topics};

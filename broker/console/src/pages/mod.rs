@@ -21,7 +21,7 @@ use axum::Router;
 use axum::response::Response;
 use http::StatusCode;
 use logd_client_core::{Operation, ResourceKind};
-use logd_proto::rpc::internal::admin::HealthResponse;
+use logd_proto::rpc::admin::HealthResponse;
 
 use crate::{Fetched, Viewer, render};
 

@@ -20,7 +20,7 @@ use logd_client_core::error::AdminError;
 use logd_client_core::{Operation, PartitionInfo, ResourceKind, TopicInfo};
 use logd_client_tools::display::config_value;
 use logd_client_tools::inspect::partitioners;
-use logd_proto::rpc::internal::admin::PartitionName;
+use logd_proto::rpc::admin::PartitionName;
 use logd_proto::topic_names::is_internal_topic;
 use serde::Serialize;
 

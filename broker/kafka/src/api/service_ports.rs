@@ -8,7 +8,7 @@ use logd_base::config::replication::SCHEMAS_TOPIC;
 use logd_base::config::start::Config;
 use logd_cluster::BrokerQuery;
 use logd_proto::ErrorCode;
-use logd_proto::rpc::internal::admin::{DescribeSecurityRequest, DescribeSecurityResponse};
+use logd_proto::rpc::admin::{DescribeSecurityRequest, DescribeSecurityResponse};
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

@@ -4,7 +4,7 @@ use super::change::wait_for_leaders;
 use crate::context::MirrorContext;
 use crate::losses::{TopicLosses, describe_loss};
 use logd_cluster::{MirrorLoss, MirrorState, QueryError};
-use logd_proto::rpc::internal::mirror::{AcknowledgeLossesRequest, Finding, TopicSelection};
+use logd_proto::rpc::mirror::{AcknowledgeLossesRequest, Finding, TopicSelection};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tonic::Status;

@@ -9,7 +9,7 @@ use logd_base::config::start::SaslMechanism;
 use logd_client_core::error::AdminError;
 use logd_client_core::{Acl, Admin, ErrorCode, raw};
 use logd_proto::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult as SourceUser;
-use logd_proto::rpc::internal::mirror::Finding;
+use logd_proto::rpc::mirror::Finding;
 use logd_proto::scram::Mechanism;
 use std::collections::BTreeSet;
 

@@ -12,9 +12,7 @@ use crate::sync::{
 use futures_util::future::join_all;
 use logd_cluster::MirrorState;
 use logd_proto::collect::CollectBTree;
-use logd_proto::rpc::internal::mirror::{
-    FindingCause, LinkStatus, PartitionStatus, TopicState, TopicStatus,
-};
+use logd_proto::rpc::mirror::{FindingCause, LinkStatus, PartitionStatus, TopicState, TopicStatus};
 use logd_proto::rpc::mirror_completeness::{
     Obstacle, ObstacleKind, link_obstacles, topic_obstacles,
 };
@@ -121,8 +119,7 @@ impl StatusRefresh<'_> {
                 }
                 for (topic, partition) in open.keys() {
                     let why = format!("an open transaction in partition {partition} has not ended");
-                    let finding =
-                        ObstacleKind::Waiting.typed_finding(format!("topic {topic}"), why);
+                    let finding = ObstacleKind::Waiting.finding(format!("topic {topic}"), why);
                     status.findings.push(finding.with_cause(
                         FindingCause::OpenTransaction,
                         topic,
@@ -150,7 +147,7 @@ impl StatusRefresh<'_> {
                 let subject = format!("topic {}", topic.name);
                 status
                     .findings
-                    .push(ObstacleKind::Waiting.typed_finding(subject, why));
+                    .push(ObstacleKind::Waiting.finding(subject, why));
             }
         }
         Ok(status)
@@ -204,7 +201,7 @@ impl StatusRefresh<'_> {
                     None => absence(&view, link, &filter, name).finding(name),
                     Some((_, mirror)) => mirror.state.fetches().then(|| {
                         ObstacleKind::Waiting
-                            .typed_finding(format!("topic {name}"), "has just been added")
+                            .finding(format!("topic {name}"), "has just been added")
                             .with_cause(FindingCause::Other, name, None)
                     }),
                 });

@@ -9,7 +9,7 @@ use logd_client_core::OffsetAt;
 use logd_cluster::MirrorState;
 use logd_proto::collect::CollectBTree;
 use logd_proto::record_batch::{Marker, Records, verify_checksum};
-use logd_proto::rpc::internal::mirror::{VerifyRequest, VerifyResponse};
+use logd_proto::rpc::mirror::{VerifyRequest, VerifyResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use crate::error::Result;
 use crate::source::Source;
 use logd_client_core::{CommittedOffset, OffsetAt};
-use logd_proto::rpc::internal::mirror::{PartitionStatus, TopicState, TopicStatus};
+use logd_proto::rpc::mirror::{PartitionStatus, TopicState, TopicStatus};
 use std::collections::BTreeMap;
 
 pub const BEFORE_MIRROR: &str = "is before the mirror's start, so it would skip records that the source has: let it catch up there, or recreate the link with an earlier --from";

@@ -5,7 +5,7 @@ use crate::source::{Source, SourceTopic, SourceTopics};
 use logd_client_core::OffsetAt;
 use logd_cluster::{ClusterState, LinkOptions};
 use logd_proto::collect::CollectBTree;
-use logd_proto::rpc::internal::mirror::{Finding, TopicState, TopicStatus};
+use logd_proto::rpc::mirror::{Finding, TopicState, TopicStatus};
 use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use std::collections::BTreeMap;
 
@@ -99,7 +99,7 @@ pub async fn missing_prefixes(
                 let why = format!(
                     "partition {index} starts at offset {start}, and the source's at {first}: resync the topic"
                 );
-                findings.push(ObstacleKind::Loss.typed_finding(format!("topic {topic}"), why));
+                findings.push(ObstacleKind::Loss.finding(format!("topic {topic}"), why));
             }
         }
     }

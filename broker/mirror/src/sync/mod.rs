@@ -16,7 +16,7 @@ use crate::error::MirrorError;
 use crate::link::Link;
 use crate::status::link_status;
 use logd_cluster::{ClusterState, MirrorState};
-use logd_proto::rpc::internal::mirror::FindingCause;
+use logd_proto::rpc::mirror::FindingCause;
 use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,7 +119,7 @@ async fn sync_offsets(context: &MirrorContext, link: &Link) {
                 // Otherwise these groups would still look ready to move.
                 let unmoved = report.groups.iter().filter(|group| !group.is_active_here);
                 report.findings.extend(unmoved.map(|group| {
-                    ObstacleKind::Unknown.typed_finding(
+                    ObstacleKind::Unknown.finding(
                         format!("group {}", group.name),
                         "the last copy of the offsets failed",
                     )

@@ -13,10 +13,10 @@ use futures_util::future::join_all;
 use logd_client_core::{CommittedOffset, ErrorCode, TypedGroupListing, raw};
 use logd_cluster::{COPIED_OFFSET_EPOCH, ClusterState};
 use logd_proto::collect::CollectBTree;
-use logd_proto::rpc::internal::mirror::{
+use logd_proto::rpc::mirror::{
     Finding, FindingCause, FindingKind, GroupStatus, TopicState, TopicStatus,
 };
-use logd_proto::rpc::mirror_completeness::{OFFSET_CONFLICT, ObstacleKind};
+use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -24,6 +24,7 @@ use tokio::time::Instant;
 const CONCURRENT_GROUPS: usize = 16;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
+const OFFSET_CONFLICT: &str = "changed on the source after the group committed here: set it with `logctl group seek`, or delete the group here to copy it again";
 const OFFSET_AHEAD: &str = "is ahead of the source: reset it with `logctl group seek` or, if it has moved, take it out of --groups";
 
 /// Unchanged offsets are committed again, or they would expire here while their group is alive on the source.
@@ -160,7 +161,7 @@ impl GroupReport {
         };
         let message = describe_offset(at, why);
         let new = kind
-            .typed_finding(format!("group {}", self.status.name), message)
+            .finding(format!("group {}", self.status.name), message)
             .with_cause(cause, &at.topic, Some(at.partition));
         // One example of each kind is kept. A loss or a backlog blocks only its own topic, so each topic keeps one.
         let is_alike = |known: &Finding| {
@@ -247,7 +248,7 @@ impl OffsetSync {
                     "a coordinator of the source is moving or offline, so groups may be missing";
                 report
                     .findings
-                    .push(ObstacleKind::Unknown.typed_finding("groups", why));
+                    .push(ObstacleKind::Unknown.finding("groups", why));
             }
         }
         // For the same reason, groups that were copied before are looked up by name.

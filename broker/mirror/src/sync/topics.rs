@@ -14,7 +14,7 @@ use logd_cluster::{
     ClusterState, LinkOptions, MirrorCommand, MirrorLink, MirrorState, MirrorTopic, NewPartitions,
     NewTopic, Topic, TopicId, TopicRecord,
 };
-use logd_proto::rpc::internal::mirror::{Finding, FindingCause, FindingKind};
+use logd_proto::rpc::mirror::{Finding, FindingCause, FindingKind};
 use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use logd_service::now_ms;
 use std::collections::BTreeMap;
@@ -72,8 +72,8 @@ impl Absence {
             Self::Unselected => return None,
             Self::Omitted(why) => finding(false, subject, why),
             Self::NameTaken => finding(true, subject, "not mirrored, because a topic of that name exists here; delete or exclude it"),
-            Self::LinkStopped => ObstacleKind::Unknown.typed_finding(subject, "not mirrored, because the link adds no topics; resume the link, or exclude the topic"),
-            Self::Due => ObstacleKind::Waiting.typed_finding(subject, "not mirrored yet").with_cause(FindingCause::Other, topic, None),
+            Self::LinkStopped => ObstacleKind::Unknown.finding(subject, "not mirrored, because the link adds no topics; resume the link, or exclude the topic"),
+            Self::Due => ObstacleKind::Waiting.finding(subject, "not mirrored yet").with_cause(FindingCause::Other, topic, None),
         })
     }
 }
@@ -91,7 +91,7 @@ impl TopicSync<'_> {
         report.is_unconfirmed = doubt.is_some();
         report
             .findings
-            .extend(doubt.map(|why| ObstacleKind::Unknown.typed_finding("source", why)));
+            .extend(doubt.map(|why| ObstacleKind::Unknown.finding("source", why)));
         let link = find_link(&view, self.link)?;
         let filter = LinkFilter::new(&link.options)?;
         for (name, source) in &found.0 {

@@ -8,7 +8,7 @@ use http_body::Frame;
 use logd_proto::rpc::exchange::{Arriving, Encoder};
 use logd_proto::rpc::peer::Envelope;
 use logd_proto::rpc::peer::envelope;
-use logd_proto::rpc::v1::group_message::Kind;
+use logd_proto::rpc::peer::group_message::Kind;
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::VecDeque;
@@ -211,7 +211,7 @@ impl Messages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use logd_proto::rpc::v1::{AppendRequest, Entry, GroupMessage};
+    use logd_proto::rpc::peer::{AppendRequest, Entry, GroupMessage};
     use std::task::Waker;
     use std::time::Duration;
 

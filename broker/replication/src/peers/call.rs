@@ -6,7 +6,7 @@ use super::endpoint::RpcError;
 use super::transport::{PeerChannel, RpcFuture};
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::admin::Search;
-use logd_proto::rpc::v1::{
+use logd_proto::rpc::peer::{
     IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
 };
 use std::future::Future;

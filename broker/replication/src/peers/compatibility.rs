@@ -4,7 +4,7 @@
 //! Promise: the check works both ways. Either broker may be the older one, and either may be the
 //! one that asks.
 
-use logd_proto::rpc::v1::{Identity, Lineage};
+use logd_proto::rpc::peer::{Identity, Lineage};
 use std::cmp::Ordering;
 
 /// Why two brokers are incompatible. Both log it, so it says which number belongs to which side.

@@ -46,8 +46,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use link::PeerLink;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::group_message::Kind;
-use logd_proto::rpc::v1::{
+use logd_proto::rpc::peer::group_message::Kind;
+use logd_proto::rpc::peer::{
     Acknowledged, CreditRequest, GroupMessage, IdentifyRequest, Identity, JoinRequest,
     JoinResponse, Leaders, Orphans, Outlooks, ProposeRequest, ProposeResponse,
 };

@@ -272,7 +272,7 @@ impl Drop for ResponseFuture {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-    use logd_proto::rpc::v1::Ping;
+    use logd_proto::rpc::peer::Ping;
 
     const SECOND: Duration = Duration::from_secs(1);
 

@@ -18,8 +18,8 @@ use futures_util::{FutureExt, StreamExt};
 use logd_proto::rpc::peer::Envelope;
 use logd_proto::rpc::peer::broker_server::Broker;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::group_message::Kind;
-use logd_proto::rpc::v1::{
+use logd_proto::rpc::peer::group_message::Kind;
+use logd_proto::rpc::peer::{
     Done, GroupMessage, Heartbeat, IdentifyRequest, IdentifyResponse, Identity, JoinRequest,
     JoinResponse, Lineage, ProposeRequest, ProposeResponse,
 };
@@ -401,7 +401,7 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
     PendingResponse::ready(response)
 }
 
-fn on_heartbeat(stream: &mut IncomingStream, ping: logd_proto::rpc::v1::Ping, stopping: bool) {
+fn on_heartbeat(stream: &mut IncomingStream, ping: logd_proto::rpc::peer::Ping, stopping: bool) {
     let (disk, context) = (stream.disk, &stream.context);
     let hears = stream.reachable.decode(ping.hears);
     context.detector.record_stopping(disk, stopping);

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use logd_proto::rpc::admin::{DescribeSearchRequest, Search, admin_client::AdminClient};
 use logd_proto::rpc::peer::{Envelope, broker_client::BrokerClient};
-use logd_proto::rpc::v1::{
+use logd_proto::rpc::peer::{
     IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
 };
 use std::fmt::Debug;

@@ -8,7 +8,7 @@ use super::types::Membership;
 use super::{CallError, DiskId, Exchange, Group, Timers, Transport};
 use crate::test_support::disk_options;
 use futures_util::future::BoxFuture;
-use logd_proto::rpc::v1::{self as rpc, GroupMessage, group_message::Kind};
+use logd_proto::rpc::peer::{self as rpc, GroupMessage, group_message::Kind};
 use logd_storage::vfs::SimFs;
 use logd_storage::{Disk, DiskOptions, Log, LogKey, LogOptions, Pump};
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@ use crate::test_support::disk_options;
 use allocation_counter::{AllocationInfo, measure, opt_out};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use logd_proto::rpc::v1::{GroupMessage, group_message::Kind};
+use logd_proto::rpc::peer::{GroupMessage, group_message::Kind};
 use logd_storage::vfs::{RealFs, SimFs, Vfs};
 use logd_storage::{Disk, DiskOptions, LogKey, LogOptions, Pump};
 use std::path::Path;

@@ -15,7 +15,7 @@ use super::types::{
 use crate::test_support::disk_options;
 use bytes::Bytes;
 use futures_util::future::FutureExt as _;
-use logd_proto::rpc::v1::{self as rpc, append_response::Outcome, group_message::Kind};
+use logd_proto::rpc::peer::{self as rpc, append_response::Outcome, group_message::Kind};
 use logd_storage::vfs::{RealFs, SimFs};
 use logd_storage::{Disk, DiskOptions, EntryId, Log, LogKey, LogOptions, Pump};
 use openraft::RaftLogReader as _;

@@ -7,7 +7,7 @@ use super::throttle::Throttle;
 use super::transport::Alone;
 use super::types::{DiskId, Timers, unstamped};
 use bytes::Bytes;
-use logd_proto::rpc::v1::{GroupMessage, group_message};
+use logd_proto::rpc::peer::{GroupMessage, group_message};
 use logd_storage::{EntryId, Log};
 use std::io;
 use std::sync::Arc;

@@ -4,8 +4,8 @@ use super::lane::Lane;
 use super::parcels;
 use super::types::{CallError, DiskId};
 use futures_util::future::BoxFuture;
-use logd_proto::rpc::v1::group_message::Kind;
-use logd_proto::rpc::v1::{CreditRequest, CreditResponse, GroupMessage};
+use logd_proto::rpc::peer::group_message::Kind;
+use logd_proto::rpc::peer::{CreditRequest, CreditResponse, GroupMessage};
 use std::time::Duration;
 
 pub type CreditFuture = BoxFuture<'static, Result<CreditResponse, CallError>>;

@@ -11,7 +11,7 @@ use super::types::{
     StoredMembership, TypeConfig, log_id,
 };
 use bytes::Bytes;
-use logd_proto::rpc::v1::{self as rpc, append_response::Outcome};
+use logd_proto::rpc::peer::{self as rpc, append_response::Outcome};
 use logd_storage::EntryId;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::entry::RaftEntry as _;

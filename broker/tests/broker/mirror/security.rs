@@ -5,7 +5,7 @@ use crate::common::pki::{ADMIN, Pki, connect};
 use crate::common::requests::*;
 use crate::secure_cluster::{channel, client, code};
 use logd_client::{Acl, CommittedOffset, Operation, ResourceKind};
-use logd_proto::rpc::internal::mirror::mirror_client::MirrorClient;
+use logd_proto::rpc::mirror::mirror_client::MirrorClient;
 use std::process::Command;
 use tonic::Code;
 

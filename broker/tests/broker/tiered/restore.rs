@@ -362,7 +362,7 @@ async fn a_restored_topic_takes_writes_while_one_of_its_brokers_is_down() {
     };
     admin(&cluster[0]).await.restore(request).await.unwrap();
     let status = until_status(&cluster[0], "two replicas", |s| {
-        s.restores.iter().any(|r| r.is_under_replicated())
+        s.restores.iter().any(|r| r.under_replicated())
     })
     .await;
     assert!(status.restores[0].errors[0].contains("broker 3") && !status.is_complete());

@@ -2,9 +2,9 @@
 
 use super::seeds::EventCounts;
 use super::world::World;
+use logd_proto::rpc::peer::GroupMessage;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::GroupMessage;
-use logd_proto::rpc::v1::group_message::Kind;
+use logd_proto::rpc::peer::group_message::Kind;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use super::BROKERS;
 use super::broker::Broker;
 use logd::cluster::METADATA_TOPIC;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::group_message::Kind;
-use logd_proto::rpc::v1::{
+use logd_proto::rpc::peer::group_message::Kind;
+use logd_proto::rpc::peer::{
     AppendResponse, GroupMessage, LogId, Outlook, Outlooks, VoteResponse, append_response::Outcome,
 };
 use logd_storage::vfs::SimFs;

@@ -10,7 +10,7 @@ use super::rng::Rng;
 use futures_util::future::BoxFuture;
 use logd::peers::IncomingStream;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::group_message::Kind;
+use logd_proto::rpc::peer::group_message::Kind;
 use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -257,13 +257,13 @@ pub fn describe_body(body: &Body) -> String {
 }
 
 fn describe_kind(kind: &Kind) -> String {
-    let vote = |v: &Option<logd_proto::rpc::v1::Vote>| {
+    let vote = |v: &Option<logd_proto::rpc::peer::Vote>| {
         v.map_or_else(String::new, |v| {
             let sure = if v.committed { "!" } else { "?" };
             format!("t{}/{}{sure}", v.term, v.voted_for)
         })
     };
-    let id = |i: &Option<logd_proto::rpc::v1::LogId>| {
+    let id = |i: &Option<logd_proto::rpc::peer::LogId>| {
         i.map_or_else(|| "-".to_owned(), |i| format!("{}.{}", i.term, i.index))
     };
     match kind {

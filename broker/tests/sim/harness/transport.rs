@@ -9,7 +9,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use logd::peers::{PeerChannel, PeerNetwork, RequestTable, ResponseStream, RpcError, RpcFuture};
 use logd_proto::rpc::admin::Search;
 use logd_proto::rpc::peer::{Envelope, broker_server::Broker, envelope::Body};
-use logd_proto::rpc::v1::{
+use logd_proto::rpc::peer::{
     IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
 };
 use parking_lot::Mutex;

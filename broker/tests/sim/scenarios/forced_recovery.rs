@@ -9,7 +9,7 @@ use crate::harness::topics::{PARTITIONS, standard_topic};
 use crate::harness::world::World;
 use logd::cluster::{Command, Forced, METADATA_TOPIC, Recovery, Refusal};
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::group_message::Kind;
+use logd_proto::rpc::peer::group_message::Kind;
 use logd_storage::TermStart;
 
 const SURVIVOR: usize = 0;

@@ -7,8 +7,8 @@ use crate::harness::injected_bugs::rewrite_metadata;
 use crate::harness::seeds::{assert_reproducible, run_until_covered};
 use crate::harness::topics::TOPIC;
 use crate::harness::world::World;
-use logd_proto::rpc::v1::group_message::Kind;
-use logd_proto::rpc::v1::{self as rpc, GroupMessage};
+use logd_proto::rpc::peer::group_message::Kind;
+use logd_proto::rpc::peer::{self as rpc, GroupMessage};
 use std::collections::BTreeSet;
 
 fn pair(seed: u64) -> World {

@@ -19,7 +19,7 @@ use crate::bucket::Directory;
 use crate::error::{RemoteError, Result};
 use crate::format::Entry;
 use crate::remote_partition::{PAGE_ENTRIES, RemotePartition};
-use logd_proto::rpc::internal::backup::UploadMode;
+use logd_proto::rpc::backup::UploadMode;
 use logd_replication::partition::{Manifest, Partition};
 use logd_storage::SegmentInfo;
 use policy::{TierState, evictable_segments, expired_objects};

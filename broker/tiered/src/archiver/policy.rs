@@ -1,7 +1,7 @@
 //! When a leader uploads, and what retention removes from each tier. Pure.
 
 use logd_base::config::topic::TopicConfig;
-use logd_proto::rpc::internal::backup::UploadMode;
+use logd_proto::rpc::backup::UploadMode;
 use logd_replication::partition::{LogOffsets, Manifest, RangeSummary};
 use logd_storage::SegmentInfo;
 use logd_storage::retention::{Policy, expired};

@@ -6,7 +6,7 @@ use super::{ArchiveInputs, Archiver, next_manifest};
 use crate::error::{RemoteError, Result};
 use crate::format::Catalog;
 use crate::remote_partition::DATA;
-use logd_proto::rpc::internal::backup::UploadMode;
+use logd_proto::rpc::backup::UploadMode;
 use logd_replication::partition::Manifest;
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use logd_cluster::{
     ClusterBackup, Command, Coverage, CreateTopicError, FeatureLevel, LossCause, RemoteCommand,
     RemoteLoss, ReplacedResources, StoredKind, TopicDefinition, TopicId, TopicRecord, TopicRestore,
 };
-use logd_proto::rpc::internal::backup as api;
+use logd_proto::rpc::backup as api;
 use logd_proto::topic_names::is_internal_topic;
 use logd_replication::partition::Manifest;
 use std::collections::BTreeMap;

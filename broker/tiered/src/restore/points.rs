@@ -6,7 +6,7 @@ use crate::error::{RemoteError, Result};
 use crate::metadata_backup;
 use crate::remote_partition::{CATALOG, DATA, RemotePartition, log_key};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use logd_proto::rpc::internal::backup as api;
+use logd_proto::rpc::backup as api;
 use logd_replication::partition::Manifest;
 use std::collections::BTreeSet;
 use tonic::Status;

@@ -4,7 +4,7 @@ use crate::context::TieredContext;
 use logd_base::config::live::restricts_access;
 use logd_base::config::start::Acls;
 use logd_cluster::{BrokerQuery, ClusterState, QueryError};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

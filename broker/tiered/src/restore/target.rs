@@ -5,7 +5,7 @@ use crate::context::TieredContext;
 use logd_base::access::Principal;
 use logd_base::config::start::Acls;
 use logd_cluster::{QueryError, ReplacedResources, TopicId};
-use logd_proto::rpc::internal::backup as api;
+use logd_proto::rpc::backup as api;
 use std::collections::HashMap;
 use tonic::Status;
 

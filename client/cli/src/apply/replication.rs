@@ -3,7 +3,7 @@
 use logctl_common::failure::{Exit, Failure};
 use logd_client_core::Admin;
 use logd_client_tools::resources::{Action, Change, Resources, Summary};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use tonic::Code;
 
 use crate::operator::{Operator, Refused};

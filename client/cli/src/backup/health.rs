@@ -1,7 +1,7 @@
 //! The bucket's row of `logctl cluster health`. Its problems are warnings, so that they cannot stop a rolling restart.
 
 use indicatif::HumanBytes;
-use logd_proto::rpc::internal::backup as api;
+use logd_proto::rpc::backup as api;
 use serde::Serialize;
 
 use super::partition::{RemotePartition, lag};

@@ -3,7 +3,7 @@
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{escaped, json_fields};
-use logd_proto::rpc::internal::backup as api;
+use logd_proto::rpc::backup as api;
 
 use super::{Scope, abridged};
 use crate::operator::Operator;

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logd_client_tools::inspect::times;
-use logd_proto::rpc::internal::backup as api;
+use logd_proto::rpc::backup as api;
 
 use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, Refused, Rpc, retry_unavailable};
 

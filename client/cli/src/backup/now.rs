@@ -86,10 +86,13 @@ impl PendingUploads {
                 Some("the controller did not respond".to_owned())
             }
             None => {
-                let errors = status.response.classified_errors().into_iter();
+                let errors = status.response.error_details.iter();
                 let mut failures = errors.filter(|e| e.problem_kind() == ProblemKind::Failing);
                 let of_bucket = Some(self.bucket_error.clone()).filter(|error| !error.is_empty());
-                failures.next().map(|error| error.message).or(of_bucket)
+                failures
+                    .next()
+                    .map(|error| error.message.clone())
+                    .or(of_bucket)
             }
         }
     }
@@ -161,7 +164,7 @@ pub(super) async fn run(
     let status = upload(context, operator, topic).await?;
     let shown = context.out.show(&status);
     // Before a closed pipe, which would count as success.
-    let mut errors = status.response.classified_errors().into_iter();
+    let mut errors = status.response.error_details.iter();
     if let Some(omission) = errors.find(|e| e.problem_kind() == ProblemKind::NotBackedUp) {
         let message = format!("the backup is incomplete: {}", escaped(&omission.message));
         return Err(Failure::new(Exit::Failed, message).hint("all other topics were uploaded"));
@@ -212,7 +215,7 @@ pub(super) async fn upload(
 
 #[cfg(test)]
 mod tests {
-    use logd_proto::rpc::internal::backup as api;
+    use logd_proto::rpc::backup as api;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, count, escaped, json_fields, or_dash};
 use logd_client_tools::inspect::times;
-use logd_proto::rpc::internal::backup as api;
+use logd_proto::rpc::backup as api;
 use serde::{Serialize, Serializer};
 
 use super::BUCKET_TIMEOUT;

@@ -8,7 +8,7 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, count, escaped, json_fields};
 use logd_client_tools::inspect::times;
-use logd_proto::rpc::internal::backup as api;
+use logd_proto::rpc::backup as api;
 use serde::{Serialize, Serializer};
 use tonic::Code;
 
@@ -270,14 +270,13 @@ async fn wait(
         status
             .restores
             .retain(|restore| names.contains(&restore.topic));
-        let is_available = |r: &api::TopicRestore| {
-            r.is_under_replicated() || r.replicated_partitions == r.partitions
-        };
+        let is_available =
+            |r: &api::TopicRestore| r.under_replicated() || r.replicated_partitions == r.partitions;
         let only_lacks_brokers = status.restores.iter().all(is_available)
             && status
                 .restores
                 .iter()
-                .any(api::TopicRestore::is_under_replicated);
+                .any(api::TopicRestore::under_replicated);
         if !status.restores.is_empty() && !only_lacks_brokers {
             has_started = true;
             return Ok(Step::Going(escaped(&progress(&status.restores))));
@@ -291,8 +290,9 @@ async fn wait(
                     error.kind() == api::ErrorKind::Loss && names.contains(&error.topic)
                 };
                 let losses = status
-                    .classified_errors()
-                    .into_iter()
+                    .error_details
+                    .iter()
+                    .cloned()
                     .filter(is_own_loss)
                     .map(|loss| loss.message);
                 Ok(Step::Over(losses.chain(errors(&status.restores)).collect()))

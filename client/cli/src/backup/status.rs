@@ -3,8 +3,8 @@
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, json_fields};
+use logd_proto::rpc::backup as api;
 use logd_proto::rpc::backup_completeness::{DATA_LOSS, Problem, ProblemKind};
-use logd_proto::rpc::internal::backup as api;
 use serde::{Serialize, Serializer};
 
 use super::partition::{RemotePartition, table_by_partition, table_by_topic};
@@ -94,7 +94,7 @@ impl Shown for BackupStatus {
             let progress = restore::progress(std::slice::from_ref(topic));
             row("restoring", format!("{}: {progress}", topic.topic));
         }
-        for error in response.classified_errors() {
+        for error in response.error_details.clone() {
             match error.problem_kind() {
                 ProblemKind::Loss => row(
                     "data loss",

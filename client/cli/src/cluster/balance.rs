@@ -2,7 +2,7 @@
 
 use indicatif::HumanBytes;
 use logctl_common::output::{Shown, Table, or_dash};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 #[derive(Debug, Serialize)]

@@ -10,7 +10,7 @@ use logctl_common::args::PartitionName;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, count, joined};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use crate::backup::health::RemoteHealth;
@@ -117,7 +117,7 @@ impl From<api::HealthResponse> for Health {
         let (stalled, failed): (Vec<_>, Vec<_>) = told
             .failed
             .into_iter()
-            .partition(api::FailedReplica::is_stalled);
+            .partition(api::FailedReplica::stalled);
         let stalled = stalled.into_iter().map(|leader| Named {
             topic: leader.topic,
             partition: leader.partition,
@@ -489,7 +489,7 @@ mod tests {
                 topic: "orders".into(),
                 partition: 3,
                 node_id: 1,
-                why: api::FailedReplica::STALLED.into(),
+                why: "stalled".into(),
                 stalled: Some(true),
             }],
             ..api::HealthResponse::default()

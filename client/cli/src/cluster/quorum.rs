@@ -3,7 +3,7 @@
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, or_dash};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use crate::operator::Operator;

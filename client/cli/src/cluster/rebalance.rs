@@ -7,7 +7,7 @@ use indicatif::HumanBytes;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure, Tally};
 use logctl_common::output::{Shown, Table, joined};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use super::balance::{BalancerStatus, Forecast};

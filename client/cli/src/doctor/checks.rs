@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use logctl_common::output::{count, joined};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use super::facts::{Cluster, Facts, Peer};
@@ -362,7 +362,7 @@ fn partitions(check: &'static str, cluster: &Cluster) -> Finding {
     if let Some(failed) = health.failed.first() {
         let name = format!("{}/{}", failed.topic, failed.partition);
         let (node, why) = (failed.node_id, &failed.why);
-        found.push(match failed.is_stalled() {
+        found.push(match failed.stalled() {
             true => format!("{name} on broker {node} is {why}"),
             false => format!("{name} failed on broker {node}: {why}"),
         });

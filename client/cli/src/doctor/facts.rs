@@ -9,7 +9,7 @@ use logctl_common::access::Access;
 use logctl_common::context::Context;
 use logctl_common::failure::Failure;
 use logd_client_core::ErrorCode;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use tokio::task::JoinSet;
 
 use super::probe;

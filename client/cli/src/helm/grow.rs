@@ -3,7 +3,7 @@
 use logctl_common::context::Context;
 use logctl_common::failure::Failure;
 use logctl_common::output::count;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 
 use super::release::Release;
 use crate::operator::{Operator, retry_unavailable};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 
 /// What the brokers have reported.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use clap::ValueEnum;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 
 pub const RPC_PORT: u16 = 9645;
 

@@ -7,7 +7,7 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, escaped};
 use logctl_common::{args, confirm};
-use logd_proto::rpc::internal::mirror::{self as api, Action};
+use logd_proto::rpc::mirror::{self as api, Action};
 use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
 use serde::{Serialize, Serializer};
 use serde_json::Value;

@@ -9,7 +9,7 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, escaped, json_fields};
 use logd_client_tools::inspect::times;
-use logd_proto::rpc::internal::mirror as api;
+use logd_proto::rpc::mirror as api;
 use serde::{Serialize, Serializer};
 
 use super::request::{SOURCE_TIMEOUT, Selection};

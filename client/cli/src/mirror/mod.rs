@@ -12,7 +12,7 @@ mod verify;
 use clap::Subcommand;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logd_proto::rpc::internal::mirror::Action as Change;
+use logd_proto::rpc::mirror::Action as Change;
 use request::Selection;
 
 use crate::operator::{Operator, Rpc};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, builder::NonEmptyStringValueParser};
 use logctl_common::failure::Failure;
-use logd_proto::rpc::internal::mirror as api;
+use logd_proto::rpc::mirror as api;
 
 use crate::operator::Operator;
 

@@ -8,7 +8,7 @@ use logctl_common::args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, escaped, or_dash};
-use logd_proto::rpc::internal::mirror as api;
+use logd_proto::rpc::mirror as api;
 use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, link_obstacles};
 use serde::{Serialize, Serializer};
 use tonic::Code;
@@ -311,7 +311,7 @@ pub async fn run(
     for note in status
         .findings
         .iter()
-        .filter(|finding| Obstacle::of_typed_finding(finding).is_none())
+        .filter(|finding| Obstacle::of_finding(finding).is_none())
     {
         context
             .out
@@ -370,9 +370,11 @@ mod tests {
     fn overlapping_transactions_are_awaited_once_and_only_if_nothing_else_fails() {
         let open_in = |partitions: &[i32]| {
             let open = |index: &i32| {
-                ObstacleKind::Waiting
-                    .typed_finding("topic t", "open")
-                    .with_cause(api::FindingCause::OpenTransaction, "t", Some(*index))
+                ObstacleKind::Waiting.finding("topic t", "open").with_cause(
+                    api::FindingCause::OpenTransaction,
+                    "t",
+                    Some(*index),
+                )
             };
             api::LinkStatus {
                 findings: partitions.iter().map(open).collect(),
@@ -396,7 +398,7 @@ mod tests {
         let lacking = |topics: &[&str]| {
             let absent = |topic: &&str| {
                 ObstacleKind::Waiting
-                    .typed_finding(format!("topic {topic}"), "absent")
+                    .finding(format!("topic {topic}"), "absent")
                     .with_cause(api::FindingCause::Other, topic, None)
             };
             api::LinkStatus {
@@ -409,7 +411,7 @@ mod tests {
         assert!(awaited.update(&mut lacking(&["a"]), false));
         assert!(awaited.update(&mut lacking(&["a", "b"]), false));
         let mut open = lacking(&[]);
-        let finding = ObstacleKind::Waiting.typed_finding("topic a", "open");
+        let finding = ObstacleKind::Waiting.finding("topic a", "open");
         open.findings
             .push(finding.with_cause(api::FindingCause::OpenTransaction, "a", Some(0)));
         assert!(

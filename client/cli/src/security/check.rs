@@ -12,7 +12,7 @@ use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, or_dash};
 use logd_client_core::Tls;
 use logd_client_core::error::{RequestError, TlsError};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use super::certificates::{certificate_problems, revocation_differences};

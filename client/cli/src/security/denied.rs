@@ -11,7 +11,7 @@ use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, or_dash};
 use logd_client_core::{Operation, ResourceKind};
 use logd_client_tools::display::shell_word;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use super::ago;

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 
 use crate::operator::{Operator, Rpc};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use logd_client_core::Tls;
 use logd_client_core::error::{RequestError, TlsError};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 

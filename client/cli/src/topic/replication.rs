@@ -7,7 +7,7 @@ use std::time::Duration;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure, Tally};
 use logctl_common::output::{Shown, Table, count, joined};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use crate::operator::Operator;

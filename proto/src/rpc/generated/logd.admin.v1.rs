@@ -68,7 +68,7 @@ pub struct Broker {
     /// The highest feature level that its build understands, as of its last registration; 0 as above.
     #[prost(uint32, tag = "13")]
     pub feature_version: u32,
-    /// Absent if it does not answer, or is older than these fields.
+    /// Absent if it does not answer.
     #[prost(message, optional, tag = "14")]
     pub vitals: ::core::option::Option<Vitals>,
     /// How far its clock is ahead of the clock of the broker that answers, give or take half of the time that it
@@ -104,6 +104,11 @@ pub struct DescribeBrokerResponse {
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "6")]
     pub vitals: ::core::option::Option<Vitals>,
+    /// It does not serve clients yet.
+    #[prost(bool, tag = "100")]
+    pub starting: bool,
+    #[prost(message, repeated, tag = "101")]
+    pub closed_ports: ::prost::alloc::vec::Vec<ClosedPort>,
 }
 /// What a broker knows of its machine.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -123,6 +128,9 @@ pub struct Vitals {
     /// The last client that spoke TLS to a Kafka port within ten minutes, by its IP address; empty for none.
     #[prost(string, tag = "6")]
     pub tls_client: ::prost::alloc::string::String,
+    /// Its seeds at which no member of the cluster is registered or responds.
+    #[prost(string, repeated, tag = "100")]
+    pub stale_seeds: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeLoadRequest {}
@@ -131,7 +139,7 @@ pub struct DescribeLoadResponse {
     /// The broker that answers.
     #[prost(int32, tag = "1")]
     pub node_id: i32,
-    /// False below feature level 9, where a broker knows only its own load.
+    /// Always true.
     #[prost(bool, tag = "2")]
     pub gossip_enabled: bool,
     #[prost(message, repeated, tag = "3")]
@@ -342,6 +350,12 @@ pub struct HealthResponse {
     /// fewer.
     #[prost(uint32, tag = "9")]
     pub metadata_voters_missing: u32,
+    /// Live brokers that are starting or did not respond. They make the cluster unhealthy.
+    #[prost(message, repeated, tag = "100")]
+    pub unreported_brokers: ::prost::alloc::vec::Vec<UnreportedBroker>,
+    /// They make the cluster unhealthy too.
+    #[prost(message, repeated, tag = "101")]
+    pub closed_ports: ::prost::alloc::vec::Vec<ClosedPort>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListFailoversRequest {
@@ -356,6 +370,9 @@ pub struct ListFailoversRequest {
 pub struct ListFailoversResponse {
     #[prost(message, repeated, tag = "1")]
     pub replicas: ::prost::alloc::vec::Vec<FailoverReplica>,
+    /// Live brokers whose replicas are missing from the list.
+    #[prost(message, repeated, tag = "100")]
+    pub unreported_brokers: ::prost::alloc::vec::Vec<UnreportedBroker>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FailoverReplica {
@@ -475,6 +492,9 @@ pub struct FailedReplica {
     /// Why, with the file if one is damaged. It begins with "stalled:" for a leader that commits none of its writes.
     #[prost(string, tag = "4")]
     pub why: ::prost::alloc::string::String,
+    /// Whether it is such a leader.
+    #[prost(bool, optional, tag = "100")]
+    pub stalled: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PartitionName {
@@ -698,11 +718,17 @@ pub struct Search {
     #[prost(string, tag = "3")]
     pub rpc_address: ::prost::alloc::string::String,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeSecurityRequest {
     /// Only what the broker that is asked knows of itself.
     #[prost(bool, tag = "1")]
     pub here: bool,
+    /// With `here`: cluster-wide settings that a restore would add. `enforcement` then describes their effect.
+    #[prost(map = "string, string", tag = "100")]
+    pub added_settings: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeSecurityResponse {
@@ -729,6 +755,10 @@ pub struct BrokerSecurity {
     /// The name in its certificate by which others know it; empty while it is bound to none.
     #[prost(string, tag = "6")]
     pub identity: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "100")]
+    pub certificates: ::core::option::Option<BrokerCertificates>,
+    #[prost(message, optional, tag = "101")]
+    pub enforcement: ::core::option::Option<SecurityEnforcement>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Port {
@@ -841,6 +871,102 @@ pub struct UserImportResult {
     pub action: i32,
     /// Why the user is skipped or refused.
     #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnreportedBroker {
+    #[prost(int32, tag = "1")]
+    pub node_id: i32,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BrokerCertificates {
+    #[prost(message, repeated, tag = "1")]
+    pub sets: ::prost::alloc::vec::Vec<CertificateSet>,
+}
+/// The files of `\[tls\]`, or those of a Kafka listener, as the broker has loaded them.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CertificateSet {
+    /// Empty for `\[tls\]`.
+    #[prost(string, tag = "1")]
+    pub listener: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub own: ::core::option::Option<Certificate>,
+    #[prost(bool, tag = "3")]
+    pub is_revoked: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub trusted: ::prost::alloc::vec::Vec<Certificate>,
+    #[prost(message, repeated, tag = "5")]
+    pub revocation_lists: ::prost::alloc::vec::Vec<RevocationList>,
+    /// Why changed files, or parts of a revocation list, are not in use.
+    #[prost(string, repeated, tag = "6")]
+    pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those presented since the broker started, without brokers' and revoked ones.
+    #[prost(message, repeated, tag = "7")]
+    pub clients: ::prost::alloc::vec::Vec<ClientCertificate>,
+    /// Some were left out, because the list has a limit.
+    #[prost(bool, tag = "8")]
+    pub clients_incomplete: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Certificate {
+    #[prost(string, tag = "1")]
+    pub subject: ::prost::alloc::string::String,
+    /// The start of the public key's SHA-256 hash, in hex.
+    #[prost(string, tag = "2")]
+    pub key_id: ::prost::alloc::string::String,
+    #[prost(int64, tag = "3")]
+    pub not_after_ms: i64,
+    #[prost(string, tag = "4")]
+    pub issuer: ::prost::alloc::string::String,
+    /// Of the nearest trusted CA above it; empty if there is none.
+    #[prost(string, tag = "5")]
+    pub issuer_key_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevocationList {
+    #[prost(string, tag = "1")]
+    pub issuer: ::prost::alloc::string::String,
+    /// Empty if no trusted CA has signed it.
+    #[prost(string, tag = "2")]
+    pub issuer_key_id: ::prost::alloc::string::String,
+    /// The same for lists that revoke the same certificates.
+    #[prost(string, tag = "3")]
+    pub fingerprint: ::prost::alloc::string::String,
+    #[prost(int64, optional, tag = "4")]
+    pub next_update_ms: ::core::option::Option<i64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientCertificate {
+    #[prost(message, optional, tag = "1")]
+    pub certificate: ::core::option::Option<Certificate>,
+    #[prost(uint32, tag = "2")]
+    pub connections: u32,
+    #[prost(int64, tag = "3")]
+    pub last_handshake_ms: i64,
+}
+/// Where a broker's dynamic security settings do not simply apply.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SecurityEnforcement {
+    #[prost(message, repeated, tag = "1")]
+    pub closed_ports: ::prost::alloc::vec::Vec<ClosedPort>,
+    /// Each names a stored setting, and says why it has no effect on some port.
+    #[prost(string, repeated, tag = "2")]
+    pub ineffective_settings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those of the request's `added_settings` that would make this broker less strict.
+    #[prost(string, repeated, tag = "3")]
+    pub weakening_settings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A port that refuses every client, because its broker cannot enforce a security setting there.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClosedPort {
+    #[prost(int32, tag = "1")]
+    pub node_id: i32,
+    /// A listener's name, or "rpc".
+    #[prost(string, tag = "2")]
+    pub port: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1065,8 +1191,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "Health"));
             self.inner.unary(req, path, codec).await
         }
-        /// The load of all brokers, as far as the broker that is asked knows it. It asks no other broker. Older releases
-        /// answer UNIMPLEMENTED.
+        /// The load of all brokers, as far as the broker that is asked knows it. It asks no other broker.
         pub async fn describe_load(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeLoadRequest>,
@@ -1397,7 +1522,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "CancelRebalance"));
             self.inner.unary(req, path, codec).await
         }
-        /// Rebalances by disk use and traffic instead of by counts. From feature level 9.
+        /// Rebalances by disk use and traffic instead of by counts.
         pub async fn plan_load_rebalance(
             &mut self,
             request: impl tonic::IntoRequest<super::LoadRebalanceRequest>,
@@ -1614,8 +1739,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "ListRecordTimestamps"));
             self.inner.unary(req, path, codec).await
         }
-        /// For consumer lag and records that were deleted unread. The broker answers for the partitions that it leads. Older
-        /// releases answer UNIMPLEMENTED.
+        /// For consumer lag and records that were deleted unread. The broker answers for the partitions that it leads.
         pub async fn list_log_offsets(
             &mut self,
             request: impl tonic::IntoRequest<super::ListLogOffsetsRequest>,
@@ -1640,7 +1764,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "ListLogOffsets"));
             self.inner.unary(req, path, codec).await
         }
-        /// A share group's records by state. Older releases answer UNIMPLEMENTED.
+        /// A share group's records by state.
         pub async fn count_share_records(
             &mut self,
             request: impl tonic::IntoRequest<super::CountShareRecordsRequest>,
@@ -1665,7 +1789,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("logd.admin.v1.Admin", "CountShareRecords"));
             self.inner.unary(req, path, codec).await
         }
-        /// Creates users from the SCRAM credentials that Kafka stores. Older releases answer UNIMPLEMENTED.
+        /// Creates users from the SCRAM credentials that Kafka stores.
         pub async fn import_users(
             &mut self,
             request: impl tonic::IntoRequest<super::ImportUsersRequest>,
@@ -1711,9 +1835,7 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeClusterResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// What the broker that is asked knows about itself.
         async fn describe_broker(
             &self,
@@ -1721,35 +1843,26 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeBrokerResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         async fn list_partitions(
             &self,
             request: tonic::Request<super::ListPartitionsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListPartitionsResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         async fn health(
             &self,
             request: tonic::Request<super::HealthRequest>,
-        ) -> std::result::Result<tonic::Response<super::HealthResponse>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
-        /// The load of all brokers, as far as the broker that is asked knows it. It asks no other broker. Older releases
-        /// answer UNIMPLEMENTED.
+        ) -> std::result::Result<tonic::Response<super::HealthResponse>, tonic::Status>;
+        /// The load of all brokers, as far as the broker that is asked knows it. It asks no other broker.
         async fn describe_load(
             &self,
             request: tonic::Request<super::DescribeLoadRequest>,
         ) -> std::result::Result<
             tonic::Response<super::DescribeLoadResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Partitions with two replicas that run on a single copy, or are offline because no replica may continue.
         async fn list_failovers(
             &self,
@@ -1757,9 +1870,7 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::ListFailoversResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Writes, checkpoints, retention and compaction that cannot proceed, and why.
         async fn list_blocked_tasks(
             &self,
@@ -1767,9 +1878,7 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::ListBlockedTasksResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// The records that brokers still have to receive, after an outage, on a new disk or in a reassignment.
         async fn list_copies(
             &self,
@@ -1777,9 +1886,7 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::ListCopiesResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Needlessly fragile replica placements, and decommissionings that cannot proceed. They do not affect `Health`.
         async fn list_placement_problems(
             &self,
@@ -1787,41 +1894,29 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::ListPlacementProblemsResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// The broker gives up what it leads and gets nothing new.
         async fn drain(
             &self,
             request: tonic::Request<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         async fn resume(
             &self,
             request: tonic::Request<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         /// Everything on it moves elsewhere, then it leaves the cluster for good.
         async fn decommission(
             &self,
             request: tonic::Request<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         async fn transfer_leader(
             &self,
             request: tonic::Request<super::TransferLeaderRequest>,
-        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         async fn move_partition(
             &self,
             request: tonic::Request<super::MovePartitionRequest>,
-        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         /// Adds or removes replicas until each partition of a topic has the requested number. Returns the reassignments.
         async fn alter_replication_factor(
             &self,
@@ -1829,27 +1924,21 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::AlterReplicationFactorResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         async fn plan_rebalance(
             &self,
             request: tonic::Request<super::RebalanceRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RebalanceResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         async fn run_rebalance(
             &self,
             request: tonic::Request<super::RebalanceRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RebalanceResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Cancels every move that is under way.
         async fn cancel_rebalance(
             &self,
@@ -1857,28 +1946,22 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::RebalanceResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
-        /// Rebalances by disk use and traffic instead of by counts. From feature level 9.
+        >;
+        /// Rebalances by disk use and traffic instead of by counts.
         async fn plan_load_rebalance(
             &self,
             request: tonic::Request<super::LoadRebalanceRequest>,
         ) -> std::result::Result<
             tonic::Response<super::LoadRebalanceResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         async fn run_load_rebalance(
             &self,
             request: tonic::Request<super::LoadRebalanceRequest>,
         ) -> std::result::Result<
             tonic::Response<super::LoadRebalanceResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// What the controller's continuous balancer is doing, and why.
         async fn describe_balancer(
             &self,
@@ -1886,9 +1969,7 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeBalancerResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Recovers a group that has lost its majority for good, with the data of one replica.
         async fn recover_partition(
             &self,
@@ -1896,16 +1977,12 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::RecoverPartitionResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// The replica of a partition on the disk of the broker that is asked.
         async fn describe_replica(
             &self,
             request: tonic::Request<super::DescribeReplicaRequest>,
-        ) -> std::result::Result<tonic::Response<super::Replica>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::Replica>, tonic::Status>;
         /// How brokers are closed, who uses them, and whom they refused lately.
         async fn describe_security(
             &self,
@@ -1913,24 +1990,18 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeSecurityResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// From now on a broker is who shows a certificate with this name.
         async fn trust_broker(
             &self,
             request: tonic::Request<super::TrustBrokerRequest>,
-        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         /// How the broker that is asked looks for a cluster. It answers before it belongs to one: brokers ask each
         /// other before one of them creates the cluster.
         async fn describe_search(
             &self,
             request: tonic::Request<super::DescribeSearchRequest>,
-        ) -> std::result::Result<tonic::Response<super::Search>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::Search>, tonic::Status>;
         /// For consumer lag in seconds. The broker answers for the partitions that it leads. Older releases answer
         /// UNIMPLEMENTED, which leaves that lag unknown.
         async fn list_record_timestamps(
@@ -1939,40 +2010,31 @@ pub mod admin_server {
         ) -> std::result::Result<
             tonic::Response<super::ListRecordTimestampsResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
-        /// For consumer lag and records that were deleted unread. The broker answers for the partitions that it leads. Older
-        /// releases answer UNIMPLEMENTED.
+        >;
+        /// For consumer lag and records that were deleted unread. The broker answers for the partitions that it leads.
         async fn list_log_offsets(
             &self,
             request: tonic::Request<super::ListLogOffsetsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListLogOffsetsResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
-        /// A share group's records by state. Older releases answer UNIMPLEMENTED.
+        >;
+        /// A share group's records by state.
         async fn count_share_records(
             &self,
             request: tonic::Request<super::CountShareRecordsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CountShareRecordsResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
-        /// Creates users from the SCRAM credentials that Kafka stores. Older releases answer UNIMPLEMENTED.
+        >;
+        /// Creates users from the SCRAM credentials that Kafka stores.
         async fn import_users(
             &self,
             request: tonic::Request<super::ImportUsersRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ImportUsersResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
     }
     #[derive(Debug)]
     pub struct AdminServer<T> {

@@ -37,6 +37,9 @@ pub struct StatusResponse {
     /// Only from Upload.
     #[prost(string, tag = "9")]
     pub bucket_error: ::prost::alloc::string::String,
+    /// The same as `errors`, with their kinds.
+    #[prost(message, repeated, tag = "100")]
+    pub error_details: ::prost::alloc::vec::Vec<StatusError>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MetadataStatus {
@@ -89,6 +92,8 @@ pub struct PartitionStatus {
     /// Why the last upload or deletion failed; empty after a success.
     #[prost(string, tag = "16")]
     pub error: ::prost::alloc::string::String,
+    #[prost(enumeration = "ErrorKind", tag = "100")]
+    pub error_kind: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopicRestore {
@@ -108,6 +113,9 @@ pub struct TopicRestore {
     /// Failed copies are retried until the topic is deleted.
     #[prost(string, repeated, tag = "7")]
     pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// It has a majority of its replicas, and waits only for stopped brokers.
+    #[prost(bool, optional, tag = "100")]
+    pub under_replicated: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VerifyRequest {
@@ -217,9 +225,21 @@ pub struct RestoreWithOptionsRequest {
     /// Restores the backup as it was at this time, by the bucket's clock. Absent for the newest version.
     #[prost(int64, optional, tag = "2")]
     pub at_ms: ::core::option::Option<i64>,
-    /// Omits what is missing or damaged. Status reports those offsets until they are acknowledged. Needs feature level 15.
+    /// Omits what is missing or damaged. Status reports those offsets until they are acknowledged.
     #[prost(bool, tag = "3")]
     pub accept_data_loss: bool,
+    /// Restores records that their topic's retention deletes at once.
+    #[prost(bool, tag = "100")]
+    pub accept_expired: bool,
+    /// Restores a topic although this cluster's registry is not the one that issued the schema IDs of its source.
+    #[prost(bool, tag = "101")]
+    pub accept_other_schemas: bool,
+    /// Restores from a backup with ACLs although a broker of this cluster enforces none.
+    #[prost(bool, tag = "102")]
+    pub accept_unenforced_acls: bool,
+    /// A cluster restore takes users, ACLs and security settings from `at_ms` too, and not from the newest metadata.
+    #[prost(bool, tag = "103")]
+    pub revert_access: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRestorePointsRequest {
@@ -313,6 +333,16 @@ pub struct DescribeTopicDefaultsResponse {
         ::prost::alloc::string::String,
     >,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StatusError {
+    #[prost(enumeration = "ErrorKind", tag = "1")]
+    pub kind: i32,
+    /// Empty unless it concerns one of the cluster's topics.
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum UploadMode {
@@ -340,6 +370,44 @@ impl UploadMode {
             "UPLOAD_MODE_STOPPED" => Some(Self::Stopped),
             "UPLOAD_MODE_BACKUP" => Some(Self::Backup),
             "UPLOAD_MODE_TIERED" => Some(Self::Tiered),
+            _ => None,
+        }
+    }
+}
+/// A reader treats a value that it does not know as a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ErrorKind {
+    Unspecified = 0,
+    Failure = 1,
+    Loss = 2,
+    /// Leaves garbage in the bucket, and does not affect the backup.
+    Deletion = 3,
+    /// Topics are neither uploaded nor excluded with `logd.backup.enable=false`.
+    NotBackedUp = 4,
+}
+impl ErrorKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ERROR_KIND_UNSPECIFIED",
+            Self::Failure => "ERROR_KIND_FAILURE",
+            Self::Loss => "ERROR_KIND_LOSS",
+            Self::Deletion => "ERROR_KIND_DELETION",
+            Self::NotBackedUp => "ERROR_KIND_NOT_BACKED_UP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ERROR_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "ERROR_KIND_FAILURE" => Some(Self::Failure),
+            "ERROR_KIND_LOSS" => Some(Self::Loss),
+            "ERROR_KIND_DELETION" => Some(Self::Deletion),
+            "ERROR_KIND_NOT_BACKED_UP" => Some(Self::NotBackedUp),
             _ => None,
         }
     }
@@ -583,7 +651,7 @@ pub mod backup_client {
                 .insert(GrpcMethod::new("logd.backup.v1.Backup", "ListRestorePoints"));
             self.inner.unary(req, path, codec).await
         }
-        /// Lets unfinished restores omit what is damaged. Needs a super user and feature level 15. NOT_FOUND if none is copying.
+        /// Lets unfinished restores omit what is damaged. Needs a super user. NOT_FOUND if none is copying.
         pub async fn skip_damaged(
             &mut self,
             request: impl tonic::IntoRequest<super::SkipDamagedRequest>,
@@ -754,27 +822,21 @@ pub mod backup_server {
         async fn status(
             &self,
             request: tonic::Request<super::StatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status>;
         /// As Status, and starts to upload what is waiting. Needs Alter. A change of the leader cancels the request, so repeat it
         /// every few seconds until Status shows the offsets and the metadata index of the first response. It also reads the probe
         /// object, and reports a failure in `bucket_error`.
         async fn upload(
             &self,
             request: tonic::Request<super::StatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status>;
         /// Downloads a part of what a restore of one partition would read, and compares its checksums. Needs Alter.
         /// The leader uploads damaged records again if it still has them. UNAVAILABLE if the bucket fails.
         /// The first call for a partition 0 also checks the metadata, and a call without a topic checks nothing else.
         async fn verify(
             &self,
             request: tonic::Request<super::VerifyRequest>,
-        ) -> std::result::Result<tonic::Response<super::VerifyResponse>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::VerifyResponse>, tonic::Status>;
         /// Creates the topics; Status shows their progress. Needs a super user, and may take minutes for many partitions.
         /// NOT_FOUND without such a backup, ALREADY_EXISTS if the name is taken or the cluster is not empty, INVALID_ARGUMENT for a
         /// bad name or URL, or one with several clusters' backups, DATA_LOSS for a damaged catalog or a topic that was not backed up,
@@ -782,22 +844,12 @@ pub mod backup_server {
         async fn restore(
             &self,
             request: tonic::Request<super::RestoreRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestoreResponse>,
-            tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::RestoreResponse>, tonic::Status>;
         /// As Restore, with more options. FAILED_PRECONDITION if one needs a higher feature level.
         async fn restore_with_options(
             &self,
             request: tonic::Request<super::RestoreWithOptionsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestoreResponse>,
-            tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::RestoreResponse>, tonic::Status>;
         /// The versions of a backup that are still in the bucket. Needs a super user, and finds the backup as Restore does.
         async fn list_restore_points(
             &self,
@@ -805,19 +857,15 @@ pub mod backup_server {
         ) -> std::result::Result<
             tonic::Response<super::ListRestorePointsResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
-        /// Lets unfinished restores omit what is damaged. Needs a super user and feature level 15. NOT_FOUND if none is copying.
+        >;
+        /// Lets unfinished restores omit what is damaged. Needs a super user. NOT_FOUND if none is copying.
         async fn skip_damaged(
             &self,
             request: tonic::Request<super::SkipDamagedRequest>,
         ) -> std::result::Result<
             tonic::Response<super::SkipDamagedResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Forgets the losses that Status reports. Needs Alter.
         async fn acknowledge_losses(
             &self,
@@ -825,9 +873,7 @@ pub mod backup_server {
         ) -> std::result::Result<
             tonic::Response<super::AcknowledgeLossesResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Between brokers: the partitions that this broker leads, and whether they ever had a record.
         async fn list_led_partitions(
             &self,
@@ -835,9 +881,7 @@ pub mod backup_server {
         ) -> std::result::Result<
             tonic::Response<super::ListLedPartitionsResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Between brokers: fails unless this broker has the same URL and can read the controller's probe object.
         async fn check_bucket(
             &self,
@@ -845,9 +889,7 @@ pub mod backup_server {
         ) -> std::result::Result<
             tonic::Response<super::CheckBucketResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Between brokers: tells a partition's leader what Verify has found.
         async fn report_damage(
             &self,
@@ -855,9 +897,7 @@ pub mod backup_server {
         ) -> std::result::Result<
             tonic::Response<super::ReportDamageResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Between brokers: a witness asks for the defaults that apply to the records, because it holds none itself.
         async fn describe_topic_defaults(
             &self,
@@ -865,9 +905,7 @@ pub mod backup_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeTopicDefaultsResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
     }
     #[derive(Debug)]
     pub struct BackupServer<T> {

@@ -22,6 +22,9 @@ pub struct LinkSpec {
     /// 0 for this cluster's default.
     #[prost(uint32, tag = "7")]
     pub replication_factor: u32,
+    /// Check and Create accept that records' schema IDs mean another cluster's schemas here. It is not stored.
+    #[prost(bool, tag = "100")]
+    pub accept_other_schemas: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SourceCluster {
@@ -40,6 +43,9 @@ pub struct AlterRequest {
     pub groups: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "5")]
     pub bytes_per_second: ::core::option::Option<u64>,
+    /// As in LinkSpec, for the topics that the new patterns add.
+    #[prost(bool, tag = "100")]
+    pub accept_other_schemas: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AlterResponse {}
@@ -75,6 +81,15 @@ pub struct Finding {
     pub subject: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub message: ::prost::alloc::string::String,
+    #[prost(enumeration = "FindingKind", tag = "100")]
+    pub kind: i32,
+    #[prost(enumeration = "FindingCause", tag = "101")]
+    pub cause: i32,
+    /// Where the cause lies, also if the subject is a group. Empty and absent if that does not apply.
+    #[prost(string, tag = "102")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(int32, optional, tag = "103")]
+    pub partition: ::core::option::Option<i32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {
@@ -120,6 +135,9 @@ pub struct LinkStatus {
     /// False while the whole link is paused, and after it was promoted or failed over.
     #[prost(bool, tag = "8")]
     pub adds_topics: bool,
+    /// Live brokers whose part is missing. `errors` says why.
+    #[prost(int32, repeated, tag = "100")]
+    pub unreported_brokers: ::prost::alloc::vec::Vec<i32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicStatus {
@@ -353,6 +371,85 @@ impl Action {
             "FAILOVER" => Some(Self::Failover),
             "RESYNC" => Some(Self::Resync),
             "DELETE" => Some(Self::Delete),
+            _ => None,
+        }
+    }
+}
+/// A reader treats a value that it does not know as BLOCKED.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FindingKind {
+    /// Never sent. A reader treats it, and any kind that it does not know, as blocked.
+    Unspecified = 0,
+    Note = 1,
+    Waiting = 2,
+    Refused = 3,
+    Unknown = 4,
+    Blocked = 5,
+    Loss = 6,
+}
+impl FindingKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FINDING_KIND_UNSPECIFIED",
+            Self::Note => "FINDING_KIND_NOTE",
+            Self::Waiting => "FINDING_KIND_WAITING",
+            Self::Refused => "FINDING_KIND_REFUSED",
+            Self::Unknown => "FINDING_KIND_UNKNOWN",
+            Self::Blocked => "FINDING_KIND_BLOCKED",
+            Self::Loss => "FINDING_KIND_LOSS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FINDING_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "FINDING_KIND_NOTE" => Some(Self::Note),
+            "FINDING_KIND_WAITING" => Some(Self::Waiting),
+            "FINDING_KIND_REFUSED" => Some(Self::Refused),
+            "FINDING_KIND_UNKNOWN" => Some(Self::Unknown),
+            "FINDING_KIND_BLOCKED" => Some(Self::Blocked),
+            "FINDING_KIND_LOSS" => Some(Self::Loss),
+            _ => None,
+        }
+    }
+}
+/// The causes that a decision depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FindingCause {
+    Other = 0,
+    /// A group's offset changed on the source after the group committed here.
+    OffsetConflict = 1,
+    /// The source compacted records before they were copied.
+    Compaction = 2,
+    /// A transaction stayed open while Refresh waited.
+    OpenTransaction = 3,
+}
+impl FindingCause {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Other => "FINDING_CAUSE_OTHER",
+            Self::OffsetConflict => "FINDING_CAUSE_OFFSET_CONFLICT",
+            Self::Compaction => "FINDING_CAUSE_COMPACTION",
+            Self::OpenTransaction => "FINDING_CAUSE_OPEN_TRANSACTION",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FINDING_CAUSE_OTHER" => Some(Self::Other),
+            "FINDING_CAUSE_OFFSET_CONFLICT" => Some(Self::OffsetConflict),
+            "FINDING_CAUSE_COMPACTION" => Some(Self::Compaction),
+            "FINDING_CAUSE_OPEN_TRANSACTION" => Some(Self::OpenTransaction),
             _ => None,
         }
     }
@@ -714,67 +811,49 @@ pub mod mirror_server {
         async fn check(
             &self,
             request: tonic::Request<super::LinkSpec>,
-        ) -> std::result::Result<tonic::Response<super::CheckResponse>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::CheckResponse>, tonic::Status>;
         /// Creates a link once every live broker has reached the source. Its topics appear within seconds.
         /// Repeating the same request succeeds.
         async fn create(
             &self,
             request: tonic::Request<super::LinkSpec>,
-        ) -> std::result::Result<tonic::Response<super::SourceCluster>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::SourceCluster>, tonic::Status>;
         /// Changes a link's patterns or its throttle. Existing mirror topics stay.
         async fn alter(
             &self,
             request: tonic::Request<super::AlterRequest>,
-        ) -> std::result::Result<tonic::Response<super::AlterResponse>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::AlterResponse>, tonic::Status>;
         /// Does not contact the source.
         async fn status(
             &self,
             request: tonic::Request<super::StatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status>;
         /// Changes the state of mirror topics: of all of them, or of none. Can be repeated.
         async fn change(
             &self,
             request: tonic::Request<super::ChangeRequest>,
-        ) -> std::result::Result<tonic::Response<super::ChangeResponse>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::ChangeResponse>, tonic::Status>;
         /// Compares a part of one partition with the source, for about two seconds.
         async fn verify(
             &self,
             request: tonic::Request<super::VerifyRequest>,
-        ) -> std::result::Result<tonic::Response<super::VerifyResponse>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::VerifyResponse>, tonic::Status>;
         /// As Change, with more options.
         async fn change_with_options(
             &self,
             request: tonic::Request<super::ChangeWithOptionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ChangeResponse>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::ChangeResponse>, tonic::Status>;
         /// As Status, but asks the source: waits up to 10 seconds for the records that it has now, then copies settings and offsets.
         async fn refresh(
             &self,
             request: tonic::Request<super::TopicSelection>,
-        ) -> std::result::Result<tonic::Response<super::LinkStatus>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::LinkStatus>, tonic::Status>;
         /// Looks for keys that the source has deleted and a compacted partition still has. Reads both logs whole, in one call.
         /// Uses neither the request's `from_offset` nor the response's counts.
         async fn compare_keys(
             &self,
             request: tonic::Request<super::VerifyRequest>,
-        ) -> std::result::Result<tonic::Response<super::VerifyResponse>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::VerifyResponse>, tonic::Status>;
         /// Forgets the missed records and refused writes that Status reports.
         async fn acknowledge_losses(
             &self,
@@ -782,16 +861,12 @@ pub mod mirror_server {
         ) -> std::result::Result<
             tonic::Response<super::AcknowledgeLossesResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Between brokers: connects to the source with this broker's file. Only the name is used.
         async fn probe(
             &self,
             request: tonic::Request<super::LinkSpec>,
-        ) -> std::result::Result<tonic::Response<super::SourceCluster>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::SourceCluster>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct MirrorServer<T> {

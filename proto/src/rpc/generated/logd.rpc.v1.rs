@@ -129,12 +129,13 @@ pub struct Envelope {
     pub id: u64,
     #[prost(
         oneof = "envelope::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 40, 30, 31, 45, 46, 32, 50, 51, 60, 61, 62, 63, 64"
     )]
     pub body: ::core::option::Option<envelope::Body>,
 }
 /// Nested message and enum types in `Envelope`.
 pub mod envelope {
+    #[non_exhaustive]
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Body {
         #[prost(message, tag = "2")]
@@ -172,12 +173,46 @@ pub mod envelope {
         AskProducer(super::AskProducer),
         #[prost(message, tag = "18")]
         ProducerSought(super::ProducerSought),
+        #[prost(message, tag = "19")]
+        ServiceRequest(super::ServiceRequest),
+        #[prost(message, tag = "20")]
+        ServiceResponse(super::ServiceResponse),
+        #[prost(message, tag = "21")]
+        StandbyRequest(super::StandbyRequest),
+        #[prost(message, tag = "22")]
+        StandbyResponse(super::StandbyResponse),
+        #[prost(message, tag = "40")]
+        Gossip(super::Gossip),
+        #[prost(message, tag = "30")]
+        ReplicaStatusRequest(super::ReplicaStatusRequest),
+        #[prost(message, tag = "31")]
+        ReplicaStatusResponse(super::ReplicaStatusResponse),
+        #[prost(message, tag = "45")]
+        PartitionLoadRequest(super::PartitionLoadRequest),
+        #[prost(message, tag = "46")]
+        PartitionLoadResponse(super::PartitionLoadResponse),
+        #[prost(message, tag = "32")]
+        ClaimsRequest(super::ClaimsRequest),
+        #[prost(message, tag = "50")]
+        CreditRequest(super::CreditRequest),
+        #[prost(message, tag = "51")]
+        CreditResponse(super::CreditResponse),
+        #[prost(message, tag = "60")]
+        Heartbeat(super::Heartbeat),
+        #[prost(message, tag = "61")]
+        TransferProbe(super::TransferProbe),
+        #[prost(message, tag = "62")]
+        TransferProbeResponse(super::TransferProbeResponse),
+        #[prost(message, tag = "63")]
+        MetadataFetchRequest(super::MetadataFetchRequest),
+        #[prost(message, tag = "64")]
+        MetadataFetchResponse(super::MetadataFetchResponse),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Done {}
 /// A request for a service of the coordinator runtime, sent to the leader of the key's partition once the
-/// cluster has reached the service's feature level. No service of level 6 or below uses it.
+/// cluster has reached the service's feature level.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ServiceRequest {
     /// The service's internal topic.
@@ -251,7 +286,7 @@ pub mod service_response {
         }
     }
 }
-/// Asks for permission to send records to a replica that is catching up. From feature level 16.
+/// Asks for permission to send records to a replica that is catching up.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreditRequest {
     #[prost(message, optional, tag = "1")]
@@ -383,7 +418,7 @@ pub mod credit_response {
         }
     }
 }
-/// Asks for the sizes and write rates of the receiver's replicas, from feature level 9.
+/// Asks for the sizes and write rates of the receiver's replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PartitionLoadRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -419,7 +454,7 @@ pub struct HandOver {
     #[prost(uint64, tag = "3")]
     pub to: u64,
 }
-/// Sent by a leader to the target of a leadership transfer, from feature level 8.
+/// Sent by a leader to the target of a leadership transfer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StandbyRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -433,13 +468,13 @@ pub struct StandbyResponse {
     #[prost(bool, tag = "1")]
     pub loading: bool,
 }
-/// Asks what a broker has claimed to lead, if its link with the sender has failed. The response is Leaders. From feature level 9.
+/// Asks what a broker has claimed to lead, if its link with the sender has failed. The response is Leaders.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClaimsRequest {
     #[prost(int32, tag = "1")]
     pub node_id: i32,
 }
-/// Asks about the receiver's replicas, for two-replica failover. From feature level 9.
+/// Asks about the receiver's replicas, for two-replica failover.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicaStatusRequest {
     #[prost(message, repeated, tag = "1")]
@@ -649,7 +684,7 @@ pub struct Ping {
     #[prost(uint64, repeated, tag = "3")]
     pub hears: ::prost::alloc::vec::Vec<u64>,
 }
-/// A ping with further facts, for builds that support feature level 18.
+/// A ping with further facts.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heartbeat {
     #[prost(message, optional, tag = "1")]
@@ -673,7 +708,7 @@ pub struct MetadataFetchResponse {
     #[prost(bytes = "bytes", tag = "2")]
     pub state: ::prost::bytes::Bytes,
 }
-/// Asks whether the receiver could take over a group's leadership now, from feature level 18.
+/// Asks whether the receiver could take over a group's leadership now.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferProbe {
     #[prost(message, optional, tag = "1")]
@@ -690,7 +725,7 @@ pub struct TransferProbeResponse {
     #[prost(bool, tag = "3")]
     pub loading: bool,
 }
-/// Spreads the brokers' load, from feature level 9. The response is `Done`.
+/// Spreads the brokers' load. The response is `Done`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Gossip {
     /// A message of the chitchat crate in its protocol version 0.
@@ -1143,7 +1178,7 @@ pub mod broker_client {
         }
         /// A broker without a cluster asks to be taken in; one that returns says where it is now.
         /// Any member passes it on to whoever leads the metadata group.
-        /// A witness adds the header `logd-witness`, and asks only at feature level 9 or above.
+        /// A witness adds the header `logd-witness`.
         pub async fn join(
             &mut self,
             request: impl tonic::IntoRequest<super::JoinRequest>,
@@ -1238,7 +1273,7 @@ pub mod broker_server {
         >;
         /// A broker without a cluster asks to be taken in; one that returns says where it is now.
         /// Any member passes it on to whoever leads the metadata group.
-        /// A witness adds the header `logd-witness`, and asks only at feature level 9 or above.
+        /// A witness adds the header `logd-witness`.
         async fn join(
             &self,
             request: tonic::Request<super::JoinRequest>,

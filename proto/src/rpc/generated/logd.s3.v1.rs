@@ -397,54 +397,40 @@ pub mod s3_admin_server {
         ) -> std::result::Result<
             tonic::Response<super::CreateAccessKeyResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         async fn list_access_keys(
             &self,
             request: tonic::Request<super::ListAccessKeysRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListAccessKeysResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// Returns the deleted key. NOT_FOUND if there is none.
         async fn delete_access_key(
             &self,
             request: tonic::Request<super::DeleteAccessKeyRequest>,
-        ) -> std::result::Result<tonic::Response<super::AccessKey>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::AccessKey>, tonic::Status>;
         async fn list_buckets(
             &self,
             request: tonic::Request<super::ListBucketsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListBucketsResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
         /// NOT_FOUND if there is no such bucket, as in SetBucketLimit and DeleteBucket.
         async fn describe_bucket(
             &self,
             request: tonic::Request<super::DescribeBucketRequest>,
-        ) -> std::result::Result<tonic::Response<super::Bucket>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::Bucket>, tonic::Status>;
         /// ALREADY_EXISTS, or INVALID_ARGUMENT for a name that S3 does not permit.
         async fn create_bucket(
             &self,
             request: tonic::Request<super::CreateBucketRequest>,
-        ) -> std::result::Result<tonic::Response<super::Bucket>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::Bucket>, tonic::Status>;
         async fn set_bucket_limit(
             &self,
             request: tonic::Request<super::SetBucketLimitRequest>,
-        ) -> std::result::Result<tonic::Response<super::Bucket>, tonic::Status> {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        ) -> std::result::Result<tonic::Response<super::Bucket>, tonic::Status>;
         /// FAILED_PRECONDITION if the bucket has objects, unless forced.
         async fn delete_bucket(
             &self,
@@ -452,9 +438,7 @@ pub mod s3_admin_server {
         ) -> std::result::Result<
             tonic::Response<super::DeleteBucketResponse>,
             tonic::Status,
-        > {
-            Err(tonic::Status::unimplemented("Not yet implemented"))
-        }
+        >;
     }
     #[derive(Debug)]
     pub struct S3AdminServer<T> {

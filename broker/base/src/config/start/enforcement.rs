@@ -11,7 +11,7 @@ use crate::config::sections::auth::{Acls, SaslMechanism};
 use crate::config::sections::listener::{ListenerSecurity, RawListener};
 use crate::config::sections::tls::{ClientCertificates, TlsMode};
 use crate::config::setting::{AUTO, Setting};
-use logd_proto::rpc::internal::admin;
+use logd_proto::rpc::admin;
 use std::fmt;
 
 /// Why a broker cannot enforce mTLS on its inter-broker port.

@@ -1,6 +1,6 @@
 //! Which replica of a leaderless group campaigns, and when. Pure.
 
-use logd_proto::rpc::v1 as rpc;
+use logd_proto::rpc::peer as rpc;
 use logd_replication::raft::{DiskId, Outlook};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

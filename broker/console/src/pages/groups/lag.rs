@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use logd_client_core::{CommittedOffset, GroupDetails, OffsetAt, TopicInfo};
 use logd_client_core::{Operation, ResourceKind};
 use logd_client_tools::inspect::survey::{self, Offsets};
-use logd_proto::rpc::internal::admin::LogPosition;
+use logd_proto::rpc::admin::LogPosition;
 use serde::Serialize;
 
 use super::super::records::reader_permit;

@@ -1,6 +1,6 @@
 //! Why the cluster is unhealthy and what to run: the checks of `logctl cluster health`, the most severe first.
 
-use logd_proto::rpc::internal::admin::{FailoverReplica, HealthResponse, PartitionName};
+use logd_proto::rpc::admin::{FailoverReplica, HealthResponse, PartitionName};
 use serde::Serialize;
 
 use crate::Viewer;
@@ -189,7 +189,7 @@ fn findings(
             Command::new("topic describe").arg(&first.topic),
         );
     }
-    let (stalled, failed): (Vec<_>, Vec<_>) = health.failed.iter().partition(|r| r.is_stalled());
+    let (stalled, failed): (Vec<_>, Vec<_>) = health.failed.iter().partition(|r| r.stalled());
     for (replicas, noun, state) in [
         (failed, "replica", "failed"),
         (stalled, "partition", "stalled"),
@@ -237,7 +237,7 @@ fn findings(
 
 #[cfg(test)]
 mod tests {
-    use logd_proto::rpc::internal::admin::FailedReplica;
+    use logd_proto::rpc::admin::FailedReplica;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! The certificates, CAs and revocation lists that each broker has loaded, with their dates.
 
 use axum::response::Response;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use crate::Viewer;

@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use logd_client_core::{Admin, OffsetAt, Operation, TopicInfo};
 use logd_client_tools::inspect::survey;
-use logd_proto::rpc::internal::admin::Partition;
+use logd_proto::rpc::admin::Partition;
 use serde::Serialize;
 
 use super::remote::{self, RemoteRow};

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use logd_proto::rpc::internal::admin::Partition;
+use logd_proto::rpc::admin::Partition;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

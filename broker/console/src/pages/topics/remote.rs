@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
+use logd_proto::rpc::backup::PartitionStatus;
 use logd_proto::rpc::backup_completeness::UploadState;
-use logd_proto::rpc::internal::backup::PartitionStatus;
 use serde::Serialize;
 
 use crate::Viewer;

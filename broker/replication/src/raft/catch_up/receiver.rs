@@ -6,8 +6,8 @@
 
 use super::window::{CatchUpWindow, WINDOW_BYTES_MIN};
 use crate::raft::types::DiskId;
-use logd_proto::rpc::v1::CreditRequest;
-use logd_proto::rpc::v1::credit_request::Priority;
+use logd_proto::rpc::peer::CreditRequest;
+use logd_proto::rpc::peer::credit_request::Priority;
 use logd_storage::{Disk, LogKey};
 use parking_lot::Mutex;
 use std::cmp::Reverse;

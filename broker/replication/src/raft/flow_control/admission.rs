@@ -4,7 +4,7 @@ use super::reject_reason::RejectReason;
 use crate::raft::wire::DATA;
 use bytes::Bytes;
 use logd_proto::record_batch::Marker;
-use logd_proto::rpc::v1::Entry;
+use logd_proto::rpc::peer::Entry;
 use std::sync::Arc;
 
 #[derive(Debug, Clone, Copy, Default)]

@@ -1,6 +1,6 @@
 //! Why a follower rejects records, and how released peers encode that.
 
-use logd_proto::rpc::v1::credit_response::Status;
+use logd_proto::rpc::peer::credit_response::Status;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum RejectReason {

@@ -12,8 +12,8 @@ use crate::raft::types::{AppendResult, CallError, DiskId, LeaderId, LogId, RaftV
 use crate::raft::wire::{self, AppendRange, WireError, payload_bytes};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
-use logd_proto::rpc::v1::group_message::Kind;
-use logd_proto::rpc::v1::{self as rpc, GroupMessage};
+use logd_proto::rpc::peer::group_message::Kind;
+use logd_proto::rpc::peer::{self as rpc, GroupMessage};
 use logd_storage::EntryId;
 use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, RPCError, Unreachable};

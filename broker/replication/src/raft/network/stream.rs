@@ -10,7 +10,7 @@ use crate::raft::types::{AppendResult, TypeConfig};
 use crate::raft::wire::{self, AppendRange, entry_bytes, id_of, payload_bytes};
 use futures_util::future::try_join3;
 use futures_util::{Stream, StreamExt};
-use logd_proto::rpc::v1 as rpc;
+use logd_proto::rpc::peer as rpc;
 use openraft::errors::RPCError;
 use openraft::raft::AppendEntriesRequest;
 

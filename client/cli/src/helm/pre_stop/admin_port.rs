@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use logd_client_tools::properties::http::{self, Request, SendError, StatusCode, probe};
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use url::Url;
 
 use super::turn::{Intent, Peer};

@@ -13,7 +13,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use logctl_common::failure::{Exit, Failure};
 use logd_client_core::Tls;
-use logd_proto::rpc::internal::admin as api;
+use logd_proto::rpc::admin as api;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use logd_proto::rpc::internal::admin::{ImportedUser, ScramCredential};
+use logd_proto::rpc::admin::{ImportedUser, ScramCredential};
 use logd_proto::scram::Mechanism;
 
 /// These types are not `Debug`, because they hold keys.

@@ -15,7 +15,7 @@ use clap::Args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, count};
-use logd_proto::rpc::internal::admin::{self as api, UserImportAction as Action};
+use logd_proto::rpc::admin::{self as api, UserImportAction as Action};
 use serde::Serialize;
 
 use crate::operator::{Operator, Rpc};
