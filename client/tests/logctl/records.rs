@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 
-use logd_proto::api::Request;
+use logd_proto::api::served::Request;
 use logd_proto::messages::DescribeConfigsResponse;
 use logd_proto::messages::describe_configs_response::DescribeConfigsResult;
 use logd_proto::{ErrorCode, message};

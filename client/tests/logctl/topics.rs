@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use logd_client::error::{AdminError, MetadataError};
 use logd_client::{Client, RetryPolicy};
-use logd_proto::api::Request;
+use logd_proto::api::served::Request;
 use logd_proto::message;
 use logd_proto::messages::ListOffsetsResponse;
 use logd_proto::messages::list_offsets_response::{

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use logd_client::error::TransactionError;
 use logd_client::{Client, OffsetAt, Record, Transaction, TransactionalProducer};
-use logd_proto::api::Request;
+use logd_proto::api::served::Request;
 use logd_proto::message;
 use logd_proto::messages::DescribeTransactionsResponse;
 use logd_proto::messages::describe_transactions_response::TransactionState;

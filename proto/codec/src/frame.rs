@@ -7,8 +7,6 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::StrBytes;
-use crate::api::ApiKey;
 use crate::wire::{Gather, ReadError, Reader};
 
 /// Bytes of the size in front of every frame.
@@ -95,79 +93,6 @@ pub fn split_frame(buffered: &mut Bytes, limit: usize) -> Result<Option<Bytes>, 
     Ok(Some(frame.slice(SIZE_BYTES..)))
 }
 
-/// Defines the request header and its parser for the `ApiKey` that is in scope.
-macro_rules! request_header {
-    () => {
-        /// Who asks for what, in which version.
-        #[derive(Clone, Debug, PartialEq, Eq)]
-        pub struct RequestHeader {
-            /// The API asked for; it is one we serve.
-            pub api: ApiKey,
-            /// Its version; it is one we serve.
-            pub version: i16,
-            /// Chosen by the client, repeated in the response.
-            pub correlation_id: i32,
-            /// The client's name for itself; a null one reads as nothing.
-            pub client_id: Option<StrBytes>,
-        }
-
-        /// Why a frame has no request header we can serve.
-        #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-        pub enum HeaderError {
-            /// An API key that is not in our table. Kafka closes the connection.
-            #[error("unknown API key {key} (version {version})")]
-            UnknownApi { key: i16, version: i16 },
-            /// A version outside the range we serve. Kafka closes the connection, except for ApiVersions,
-            /// which gets [`crate::api::unsupported_api_versions`].
-            #[error("{} version {version} is not supported", api.name())]
-            UnsupportedVersion {
-                api: ApiKey,
-                version: i16,
-                correlation_id: i32,
-            },
-            /// The header's bytes make no sense.
-            #[error("malformed request header: {0}")]
-            Malformed(#[from] ReadError),
-        }
-
-        /// Splits a frame into its header and the bytes of the message.
-        ///
-        /// # Errors
-        /// See [`HeaderError`].
-        pub fn split_request(frame: Bytes) -> Result<(RequestHeader, Bytes), HeaderError> {
-            let mut reader = Reader::new(frame);
-            let (key, version) = (reader.i16()?, reader.i16()?);
-            let correlation_id = reader.i32()?;
-            let Some(api) = ApiKey::from_code(key) else {
-                return Err(HeaderError::UnknownApi { key, version });
-            };
-            if !api.accepted().contains(&version) {
-                return Err(HeaderError::UnsupportedVersion {
-                    api,
-                    version,
-                    correlation_id,
-                });
-            }
-            // Also in flexible versions the client id keeps its classic form: a broker must be able to read
-            // it before it knows whether it understands the version.
-            let client_id = reader.nullable_string(false)?;
-            reader.skip_tags(api.is_flexible(version))?;
-            Ok((
-                RequestHeader {
-                    api,
-                    version,
-                    correlation_id,
-                    client_id,
-                },
-                reader.rest(),
-            ))
-        }
-    };
-}
-pub(crate) use request_header;
-
-request_header!();
-
 /// A frame ready to be written: its pieces in order, the size in front included.
 #[derive(Clone, Debug, Default)]
 pub struct EncodedFrame {
@@ -235,6 +160,7 @@ pub fn correlation_id(frame: &[u8]) -> Option<i32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::served::{ApiKey, HeaderError, split_request};
 
     fn size_of(prefix: &[u8; 4]) -> Result<usize, FrameError> {
         check_size(*prefix, FRAME_BYTES_MAX)

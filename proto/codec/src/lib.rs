@@ -1,7 +1,7 @@
 //! Kafka's and ZooKeeper's wire formats: bytes to values and back. Programs use them through `logd-proto`.
 //!
-//! A broker reads a frame ([`frame::check_size`]), takes its header off ([`frame::split_request`]),
-//! decodes a [`api::Request`] and answers with a [`api::Response`]. Record batches inside are checked
+//! A broker reads a frame ([`frame::check_size`]), takes its header off ([`api::served::split_request`]),
+//! decodes a [`api::served::Request`] and answers with a [`api::served::Response`]. Record batches inside are checked
 //! and read by [`record_batch`]. A client uses [`api::encode_request`] and [`api::decode_response`].
 //!
 //! Invariants: no I/O, no clock, no runtime; no panic on any input; no length from a

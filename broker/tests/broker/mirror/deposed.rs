@@ -5,9 +5,10 @@
 use super::fixture::*;
 use crate::common::free_port;
 use bytes::Bytes;
-use logd_proto::api::{self, Request, Response};
+use logd_proto::api;
+use logd_proto::api::served::split_request;
+use logd_proto::api::served::{Request, Response};
 use logd_proto::fetch::FetchResponse;
-use logd_proto::frame::split_request;
 use logd_proto::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use logd_client::{ErrorCode, NewTopic};
-use logd_proto::api::{Request, Response};
+use logd_proto::api::served::{Request, Response};
 use logd_proto::message;
 use logd_proto::messages::create_topics_response::CreatableTopicResult;
 use logd_proto::messages::delete_topics_response::DeletableTopicResult;

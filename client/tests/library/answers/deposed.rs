@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use logd_client::{Client, OffsetAt, Record};
-use logd_proto::api::Request;
+use logd_proto::api::served::Request;
 use logd_proto::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };

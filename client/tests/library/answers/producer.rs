@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use logd_client::error::{DeliveryError, SendError};
 use logd_client::{Client, ErrorCode, Producer, Record, RetryPolicy};
-use logd_proto::api::Request;
+use logd_proto::api::served::Request;
 use logd_proto::message;
 use logd_proto::messages::InitProducerIdResponse;
 use logd_proto::record_batch::BatchHeader;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::thread;
 
 use bytes::Bytes;
-use logd_proto::api::{Request, Response, advertised_versions};
-use logd_proto::frame::split_request;
+use logd_proto::api::served::split_request;
+use logd_proto::api::served::{Request, Response, advertised_versions};
 use logd_proto::message;
 use logd_proto::messages::api_versions_response::FinalizedFeatureKey;
 use logd_proto::messages::metadata_response::{

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use logd_client::error::{DeliveryError, SendError, TransactionError};
 use logd_client::{ErrorCode, Record, RetryPolicy};
-use logd_proto::api::{Request, Response};
+use logd_proto::api::served::{Request, Response};
 use logd_proto::message;
 use logd_proto::messages::{EndTxnResponse, FindCoordinatorResponse};
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use logd_proto::api::{Request, Response, advertised_versions};
-use logd_proto::frame::split_request;
+use logd_proto::api::served::split_request;
+use logd_proto::api::served::{Request, Response, advertised_versions};
 use logd_proto::message;
 use logd_proto::messages::api_versions_response::ApiVersion;
 use logd_proto::messages::metadata_response::MetadataResponseBroker;

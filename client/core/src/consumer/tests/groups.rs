@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use logd_proto::ErrorCode;
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 
 use super::world::{Part, World};
 use super::{A_WHILE, PATIENCE, insist, read, soon};

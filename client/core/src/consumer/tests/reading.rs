@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 
 use super::world::{Part, World};
 use super::{A_WHILE, PATIENCE, insist, read, soon};

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use logd_proto::api::{ApiKey, Request, Response, advertised_versions};
+use logd_proto::api::served::split_request;
+use logd_proto::api::served::{ApiKey, Request, Response, advertised_versions};
 use logd_proto::fetch::{
     FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse,
 };
-use logd_proto::frame::split_request;
 use logd_proto::messages::*;
 use logd_proto::record_batch::BatchBuilder;
 use logd_proto::{ErrorCode, message};
