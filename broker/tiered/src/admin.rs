@@ -314,23 +314,9 @@ impl Backup for BackupService {
         Ok(Response::new(api::ReportDamageResponse {}))
     }
 
-    async fn restore(
-        &self,
-        request: Request<api::RestoreRequest>,
-    ) -> RpcResult<api::RestoreResponse> {
-        let context = self.authorize(&request, OperatorPermission::SuperUser)?;
-        let options = api::RestoreWithOptionsRequest {
-            restore: Some(request.into_inner()),
-            ..Default::default()
-        };
-        Box::pin(restore::begin(context, &options))
-            .await
-            .map(Response::new)
-    }
-
     async fn restore_with_options(
         &self,
-        request: Request<api::RestoreWithOptionsRequest>,
+        request: Request<api::RestoreRequest>,
     ) -> RpcResult<api::RestoreResponse> {
         let context = self.authorize(&request, OperatorPermission::SuperUser)?;
         Box::pin(restore::begin(context, request.get_ref()))

@@ -25,8 +25,8 @@ const REASONS_BYTES_MAX: usize = 2_000;
 pub async fn change(
     context: &MirrorContext,
     request: &ChangeRequest,
-    accepts_data_loss: bool,
 ) -> Result<ChangeResponse, Status> {
+    let accepts_data_loss = request.accept_data_loss;
     context.cluster.metadata.catch_up().await;
     let (view, action, name) = (context.cluster.view(), request.action(), &request.link);
     let link = find_link(&view, name)?;

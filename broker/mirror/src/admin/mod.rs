@@ -222,7 +222,7 @@ impl Mirror for MirrorAdmin {
 
     async fn change(&self, request: Request<api::ChangeRequest>) -> RpcResult<api::ChangeResponse> {
         let (context, request) = self.authorize(request, Alter)?;
-        Box::pin(change::change(&context, &request, false))
+        Box::pin(change::change(&context, &request))
             .await
             .map(Response::new)
     }
@@ -230,17 +230,6 @@ impl Mirror for MirrorAdmin {
     async fn verify(&self, request: Request<api::VerifyRequest>) -> RpcResult<api::VerifyResponse> {
         let (context, request) = self.authorize(request, Alter)?;
         Box::pin(verify::verify(&context, &request, Comparison::Records))
-            .await
-            .map(Response::new)
-    }
-
-    async fn change_with_options(
-        &self,
-        request: Request<api::ChangeWithOptionsRequest>,
-    ) -> RpcResult<api::ChangeResponse> {
-        let (context, options) = self.authorize(request, Alter)?;
-        let request = options.change.unwrap_or_default();
-        Box::pin(change::change(&context, &request, options.accept_data_loss))
             .await
             .map(Response::new)
     }

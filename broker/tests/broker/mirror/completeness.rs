@@ -31,15 +31,11 @@ async fn assert_refused(target: &Target, action: Action, topics: &[&str], why: &
 }
 
 async fn accept_data_loss(target: &Target, action: Action) {
-    let request = ChangeWithOptionsRequest {
-        change: Some(change_request(action, &["t"])),
+    let request = ChangeRequest {
         accept_data_loss: true,
+        ..change_request(action, &["t"])
     };
-    target
-        .rpc()
-        .change_with_options(request)
-        .await
-        .expect("a change");
+    target.rpc().change(request).await.expect("a change");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -132,13 +132,9 @@ async fn a_link_needs_only_read_access_and_reveals_no_password() {
             ann.acknowledge_losses(AcknowledgeLossesRequest::default())
                 .await,
         ),
-        code(
-            ann.change_with_options(ChangeWithOptionsRequest::default())
-                .await,
-        ),
         code(ann.change(change_request(Action::Pause, &[])).await),
     ];
-    assert_eq!(codes, [Code::PermissionDenied; 10]);
+    assert_eq!(codes, [Code::PermissionDenied; 9]);
     allow(Operation::Alter).await;
     assert_eq!(
         code(ann.change(change_request(Action::Pause, &[])).await),

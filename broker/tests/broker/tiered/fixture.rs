@@ -187,13 +187,24 @@ pub async fn restore(
         status.errors.is_empty()
     })
     .await;
-    let request = RestoreRequest {
+    let request = RestoreSelection {
         from: from.into(),
         topic: topic.into(),
         new_name: new_name.into(),
-        ..RestoreRequest::default()
+        ..RestoreSelection::default()
     };
-    let response = admin(broker).await.restore(request).await?.into_inner();
+    let response = admin(broker)
+        .await
+        .restore_with_options(without_options(request))
+        .await?
+        .into_inner();
     until_status(broker, "the restore", |status| status.restores.is_empty()).await;
     Ok(response)
+}
+
+pub fn without_options(selection: RestoreSelection) -> RestoreRequest {
+    RestoreRequest {
+        selection: Some(selection),
+        ..RestoreRequest::default()
+    }
 }

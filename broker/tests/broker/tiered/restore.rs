@@ -9,7 +9,7 @@ use crate::share_groups::fixture as share;
 use bytes::Bytes;
 use logd_proto::messages::*;
 use logd_proto::record_batch::{BatchBuilder, Marker, Records};
-use logd_proto::rpc::backup::RestoreRequest;
+use logd_proto::rpc::backup::RestoreSelection;
 use logd_proto::{ErrorCode, message};
 use tonic::Code;
 
@@ -198,7 +198,7 @@ async fn a_cluster_restore_survives_a_restart_and_reaches_every_replica() {
     back_up(&cluster[3]).await;
     admin(&cluster[3])
         .await
-        .restore(RestoreRequest::default())
+        .restore_with_options(without_options(RestoreSelection::default()))
         .await
         .unwrap();
     until_status(&cluster[3], "errors", |s| {
@@ -321,14 +321,17 @@ async fn expired_records_and_lost_catalogs_are_reported() {
         ("retention.bytes", "1", Some(Code::FailedPrecondition)),
         ("retention.ms", "-1", None),
     ] {
-        let request = RestoreRequest {
+        let request = RestoreSelection {
             topic: "t".into(),
             new_name: "copy".into(),
             topic_settings: [(name.to_owned(), value.to_owned())].into(),
             dry_run: true,
             from: String::new(),
         };
-        let response = admin(&broker).await.restore(request).await;
+        let response = admin(&broker)
+            .await
+            .restore_with_options(without_options(request))
+            .await;
         assert_eq!(response.err().map(|status| status.code()), refusal);
     }
     bucket
@@ -355,12 +358,16 @@ async fn a_restored_topic_takes_writes_while_one_of_its_brokers_is_down() {
         |live| live.len() == 2,
     )
     .await;
-    let request = RestoreRequest {
+    let request = RestoreSelection {
         topic: "t".into(),
         new_name: "copy".into(),
-        ..RestoreRequest::default()
+        ..RestoreSelection::default()
     };
-    admin(&cluster[0]).await.restore(request).await.unwrap();
+    admin(&cluster[0])
+        .await
+        .restore_with_options(without_options(request))
+        .await
+        .unwrap();
     let status = until_status(&cluster[0], "two replicas", |s| {
         s.restores.iter().any(|r| r.under_replicated())
     })

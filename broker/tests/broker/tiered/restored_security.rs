@@ -4,7 +4,7 @@ use super::fixture::{BACKUP, Bucket, admin, back_up};
 use crate::common::requests::{SET, alter_or_try};
 use crate::common::{Broker, free_addresses, until_seen};
 use crate::secure_files::is_served;
-use logd_proto::rpc::backup::RestoreRequest;
+use logd_proto::rpc::backup::RestoreSelection;
 use tonic::Code;
 
 const SCRAM: (&str, &str) = ("LOGD_AUTH__MECHANISMS", "SCRAM-SHA-512");
@@ -38,10 +38,10 @@ async fn two_brokers(bucket: &Bucket, settings: &[(&str, &str)]) -> [Broker; 2] 
     [first, second]
 }
 
-fn request(dry_run: bool) -> RestoreRequest {
-    RestoreRequest {
+fn request(dry_run: bool) -> RestoreSelection {
+    RestoreSelection {
         dry_run,
-        ..RestoreRequest::default()
+        ..RestoreSelection::default()
     }
 }
 
@@ -53,7 +53,7 @@ async fn a_setting_that_would_weaken_any_broker_is_left_out_with_a_warning() {
     for dry_run in [true, false] {
         let response = admin(&lenient)
             .await
-            .restore(request(dry_run))
+            .restore_with_options(without_options(request(dry_run)))
             .await
             .expect("a restore");
         let warnings = response.into_inner().warnings.concat();
@@ -75,7 +75,7 @@ async fn a_restore_that_would_close_a_port_of_any_broker_changes_nothing() {
     for dry_run in [true, false] {
         let refusal = admin(&lenient)
             .await
-            .restore(request(dry_run))
+            .restore_with_options(without_options(request(dry_run)))
             .await
             .expect_err("a refusal");
         assert_eq!(refusal.code(), Code::FailedPrecondition);
@@ -97,7 +97,7 @@ async fn a_restore_that_would_close_a_port_of_any_broker_changes_nothing() {
     );
     admin(&lenient)
         .await
-        .restore(request(false))
+        .restore_with_options(without_options(request(false)))
         .await
         .expect("the cluster's own value stays");
 }

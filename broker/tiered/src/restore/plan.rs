@@ -32,8 +32,8 @@ type ChosenTopic = (TopicDefinition, Vec<(Manifest, Option<Shortfall>)>);
 
 struct Planner<'a> {
     context: &'a TieredContext,
-    request: &'a api::RestoreRequest,
-    options: &'a api::RestoreWithOptionsRequest,
+    request: &'a api::RestoreSelection,
+    options: &'a api::RestoreRequest,
     /// This cluster's, as they will be after the restore.
     defaults: RecordDefaults,
     response: api::RestoreResponse,
@@ -45,12 +45,12 @@ struct Planner<'a> {
 
 pub async fn begin(
     context: &TieredContext,
-    options: &api::RestoreWithOptionsRequest,
+    options: &api::RestoreRequest,
 ) -> Result<api::RestoreResponse, Status> {
     let request = options
-        .restore
+        .selection
         .as_ref()
-        .ok_or_else(|| Status::invalid_argument("the request lacks `restore`"))?;
+        .ok_or_else(|| Status::invalid_argument("the request lacks `selection`"))?;
     if is_internal_topic(&request.new_name) {
         return Err(Status::invalid_argument(format!(
             "{} is the name of an internal topic; choose another",

@@ -133,7 +133,7 @@ impl Shown for RestorePlan {
 
 pub async fn topic(context: &Context, topic: TopicOptions) -> Result<Exit, Failure> {
     let operator = &mut Operator::new(context, topic.rpc);
-    let request = api::RestoreWithOptionsRequest {
+    let request = api::RestoreRequest {
         accept_other_schemas: topic.accept_other_schemas,
         ..topic.options.request(topic.name, topic.new_name)
     };
@@ -145,7 +145,7 @@ pub async fn cluster(
     operator: &mut Operator,
     cluster: ClusterOptions,
 ) -> Result<Exit, Failure> {
-    let request = api::RestoreWithOptionsRequest {
+    let request = api::RestoreRequest {
         revert_access: cluster.revert_access,
         ..cluster.options.request(String::new(), None)
     };
@@ -154,9 +154,9 @@ pub async fn cluster(
 
 impl Options {
     /// An empty `topic` stands for the whole cluster.
-    fn request(&self, topic: String, new_name: Option<String>) -> api::RestoreWithOptionsRequest {
-        api::RestoreWithOptionsRequest {
-            restore: Some(api::RestoreRequest {
+    fn request(&self, topic: String, new_name: Option<String>) -> api::RestoreRequest {
+        api::RestoreRequest {
+            selection: Some(api::RestoreSelection {
                 from: self.from.clone().unwrap_or_default(),
                 topic,
                 new_name: new_name.unwrap_or_default(),
@@ -175,16 +175,11 @@ impl Options {
 async fn run(
     context: &Context,
     operator: &mut Operator,
-    request: api::RestoreWithOptionsRequest,
+    request: api::RestoreRequest,
     no_wait: bool,
 ) -> Result<Exit, Failure> {
-    let basic = request.restore.clone().unwrap_or_default();
-    let (is_cluster, dry_run) = (basic.topic.is_empty(), basic.dry_run);
-    let without_options = api::RestoreWithOptionsRequest {
-        restore: Some(basic.clone()),
-        ..Default::default()
-    };
-    let has_options = request != without_options;
+    let selection = request.selection.clone().unwrap_or_default();
+    let (is_cluster, dry_run) = (selection.topic.is_empty(), selection.dry_run);
     let timeout = Some(context.timeout_or(BUCKET_TIMEOUT));
     // The broker only reads the bucket until its one metadata command, which it refuses if the topics exist.
     let retry = StepRetry::new(context, &[Code::Unavailable], true).only_after_response();
@@ -192,14 +187,10 @@ async fn run(
         let mut attempts = 0;
         let response = retry.run(async || {
             attempts += 1;
-            let (basic, request) = (basic.clone(), request.clone());
+            let request = request.clone();
             operator
                 .ask_backup("restore", timeout, |mut client| async move {
-                    match has_options {
-                        // Older brokers have only this call.
-                        false => client.restore(basic).await,
-                        true => client.restore_with_options(request).await,
-                    }
+                    client.restore_with_options(request).await
                 })
                 .await
         });

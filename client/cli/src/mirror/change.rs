@@ -205,17 +205,11 @@ async fn send(
         context.timeout_or(SOURCE_TIMEOUT),
     );
     let response = operator.ask_mirror(&what, Some(timeout), |mut client| async move {
-        match accept_data_loss {
-            true => {
-                client
-                    .change_with_options(api::ChangeWithOptionsRequest {
-                        change: Some(request.clone()),
-                        accept_data_loss,
-                    })
-                    .await
-            }
-            false => client.change(request.clone()).await,
-        }
+        let request = api::ChangeRequest {
+            accept_data_loss,
+            ..request.clone()
+        };
+        client.change(request).await
     });
     response.await
 }

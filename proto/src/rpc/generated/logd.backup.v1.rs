@@ -140,8 +140,9 @@ pub struct VerifyResponse {
     #[prost(int64, optional, tag = "4")]
     pub next_offset: ::core::option::Option<i64>,
 }
+/// What to restore, from where, and under which name.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RestoreRequest {
+pub struct RestoreSelection {
     /// A `remote.url`, optionally followed by a cluster's ID; empty for this cluster's `remote.url`. The brokers read it with
     /// their own endpoint and credentials.
     #[prost(string, tag = "1")]
@@ -219,9 +220,9 @@ pub struct ReportDamageRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportDamageResponse {}
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RestoreWithOptionsRequest {
+pub struct RestoreRequest {
     #[prost(message, optional, tag = "1")]
-    pub restore: ::core::option::Option<RestoreRequest>,
+    pub selection: ::core::option::Option<RestoreSelection>,
     /// Restores the backup as it was at this time, by the bucket's clock. Absent for the newest version.
     #[prost(int64, optional, tag = "2")]
     pub at_ms: ::core::option::Option<i64>,
@@ -576,35 +577,10 @@ pub mod backup_client {
         /// Creates the topics; Status shows their progress. Needs a super user, and may take minutes for many partitions.
         /// NOT_FOUND without such a backup, ALREADY_EXISTS if the name is taken or the cluster is not empty, INVALID_ARGUMENT for a
         /// bad name or URL, or one with several clusters' backups, DATA_LOSS for a damaged catalog or a topic that was not backed up,
-        /// FAILED_PRECONDITION if it needs an option of RestoreWithOptions, UNAVAILABLE if the bucket fails.
-        pub async fn restore(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RestoreRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestoreResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/logd.backup.v1.Backup/Restore",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("logd.backup.v1.Backup", "Restore"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// As Restore, with more options. FAILED_PRECONDITION if one needs a higher feature level.
+        /// FAILED_PRECONDITION if it needs an option, UNAVAILABLE if the bucket fails.
         pub async fn restore_with_options(
             &mut self,
-            request: impl tonic::IntoRequest<super::RestoreWithOptionsRequest>,
+            request: impl tonic::IntoRequest<super::RestoreRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RestoreResponse>,
             tonic::Status,
@@ -626,7 +602,7 @@ pub mod backup_client {
                 .insert(GrpcMethod::new("logd.backup.v1.Backup", "RestoreWithOptions"));
             self.inner.unary(req, path, codec).await
         }
-        /// The versions of a backup that are still in the bucket. Needs a super user, and finds the backup as Restore does.
+        /// The versions of a backup that are still in the bucket. Needs a super user, and finds the backup as a restore does.
         pub async fn list_restore_points(
             &mut self,
             request: impl tonic::IntoRequest<super::ListRestorePointsRequest>,
@@ -840,17 +816,12 @@ pub mod backup_server {
         /// Creates the topics; Status shows their progress. Needs a super user, and may take minutes for many partitions.
         /// NOT_FOUND without such a backup, ALREADY_EXISTS if the name is taken or the cluster is not empty, INVALID_ARGUMENT for a
         /// bad name or URL, or one with several clusters' backups, DATA_LOSS for a damaged catalog or a topic that was not backed up,
-        /// FAILED_PRECONDITION if it needs an option of RestoreWithOptions, UNAVAILABLE if the bucket fails.
-        async fn restore(
+        /// FAILED_PRECONDITION if it needs an option, UNAVAILABLE if the bucket fails.
+        async fn restore_with_options(
             &self,
             request: tonic::Request<super::RestoreRequest>,
         ) -> std::result::Result<tonic::Response<super::RestoreResponse>, tonic::Status>;
-        /// As Restore, with more options. FAILED_PRECONDITION if one needs a higher feature level.
-        async fn restore_with_options(
-            &self,
-            request: tonic::Request<super::RestoreWithOptionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::RestoreResponse>, tonic::Status>;
-        /// The versions of a backup that are still in the bucket. Needs a super user, and finds the backup as Restore does.
+        /// The versions of a backup that are still in the bucket. Needs a super user, and finds the backup as a restore does.
         async fn list_restore_points(
             &self,
             request: tonic::Request<super::ListRestorePointsRequest>,
@@ -1112,55 +1083,10 @@ pub mod backup_server {
                     };
                     Box::pin(fut)
                 }
-                "/logd.backup.v1.Backup/Restore" => {
-                    #[allow(non_camel_case_types)]
-                    struct RestoreSvc<T: Backup>(pub Arc<T>);
-                    impl<T: Backup> tonic::server::UnaryService<super::RestoreRequest>
-                    for RestoreSvc<T> {
-                        type Response = super::RestoreResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RestoreRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Backup>::restore(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RestoreSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
                 "/logd.backup.v1.Backup/RestoreWithOptions" => {
                     #[allow(non_camel_case_types)]
                     struct RestoreWithOptionsSvc<T: Backup>(pub Arc<T>);
-                    impl<
-                        T: Backup,
-                    > tonic::server::UnaryService<super::RestoreWithOptionsRequest>
+                    impl<T: Backup> tonic::server::UnaryService<super::RestoreRequest>
                     for RestoreWithOptionsSvc<T> {
                         type Response = super::RestoreResponse;
                         type Future = BoxFuture<
@@ -1169,7 +1095,7 @@ pub mod backup_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::RestoreWithOptionsRequest>,
+                            request: tonic::Request<super::RestoreRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {

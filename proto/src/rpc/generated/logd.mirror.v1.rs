@@ -216,6 +216,9 @@ pub struct ChangeRequest {
     /// DELETE of a link: also deletes the topics that are not promoted. Otherwise they are an error.
     #[prost(bool, tag = "5")]
     pub delete_topics: bool,
+    /// PREPARE and PROMOTE proceed despite known losses. RESYNC deletes offsets that groups committed in this cluster.
+    #[prost(bool, tag = "6")]
+    pub accept_data_loss: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeResponse {
@@ -254,14 +257,6 @@ pub struct VerifyResponse {
     /// The first difference, with its offset. It ends the comparison: `next_offset` is then `end_offset`.
     #[prost(string, tag = "4")]
     pub difference: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ChangeWithOptionsRequest {
-    #[prost(message, optional, tag = "1")]
-    pub change: ::core::option::Option<ChangeRequest>,
-    /// PREPARE and PROMOTE proceed despite known losses. RESYNC deletes offsets that groups committed in this cluster.
-    #[prost(bool, tag = "2")]
-    pub accept_data_loss: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopicSelection {
@@ -678,28 +673,6 @@ pub mod mirror_client {
                 .insert(GrpcMethod::new("logd.mirror.v1.Mirror", "Verify"));
             self.inner.unary(req, path, codec).await
         }
-        /// As Change, with more options.
-        pub async fn change_with_options(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ChangeWithOptionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ChangeResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/logd.mirror.v1.Mirror/ChangeWithOptions",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("logd.mirror.v1.Mirror", "ChangeWithOptions"));
-            self.inner.unary(req, path, codec).await
-        }
         /// As Status, but asks the source: waits up to 10 seconds for the records that it has now, then copies settings and offsets.
         pub async fn refresh(
             &mut self,
@@ -838,11 +811,6 @@ pub mod mirror_server {
             &self,
             request: tonic::Request<super::VerifyRequest>,
         ) -> std::result::Result<tonic::Response<super::VerifyResponse>, tonic::Status>;
-        /// As Change, with more options.
-        async fn change_with_options(
-            &self,
-            request: tonic::Request<super::ChangeWithOptionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ChangeResponse>, tonic::Status>;
         /// As Status, but asks the source: waits up to 10 seconds for the records that it has now, then copies settings and offsets.
         async fn refresh(
             &self,
@@ -1187,51 +1155,6 @@ pub mod mirror_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VerifySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/logd.mirror.v1.Mirror/ChangeWithOptions" => {
-                    #[allow(non_camel_case_types)]
-                    struct ChangeWithOptionsSvc<T: Mirror>(pub Arc<T>);
-                    impl<
-                        T: Mirror,
-                    > tonic::server::UnaryService<super::ChangeWithOptionsRequest>
-                    for ChangeWithOptionsSvc<T> {
-                        type Response = super::ChangeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ChangeWithOptionsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Mirror>::change_with_options(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ChangeWithOptionsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
