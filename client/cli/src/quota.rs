@@ -179,7 +179,7 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
         }
         Action::Delete { whose } => {
             let none = whose.without_limits();
-            admin.replace_quota(&none).await?;
+            admin.set_quota(&none).await?;
             context.out.show_json(&Limits::from(none))?;
         }
         Action::List => {
@@ -214,7 +214,7 @@ async fn set(
         quota.request_percentage = quota.request_percentage.or(old.request_percentage);
         quota.mutation_rate = quota.mutation_rate.or(old.mutation_rate);
     } else {
-        admin.replace_quota(&quota).await?;
+        admin.set_quota(&quota).await?;
     }
     for ((flag, old), (_, new)) in by_flag(&old).into_iter().zip(by_flag(&quota)) {
         if let (Some(old), None) = (old, new) {

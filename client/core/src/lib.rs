@@ -39,10 +39,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use admin::acls::{Acl, Operation, ResourceKind};
-pub use admin::group_descriptions::{
-    GroupDescription, GroupDetails, GroupListing, GroupMember, GroupType, MemberDetails,
-    TypedGroupListing,
-};
+pub use admin::group_descriptions::{GroupDescription, GroupListing, GroupMember, GroupType};
 pub use admin::group_settings::GroupSetting;
 pub use admin::quotas::{ParseQuotaRateError, Quota, QuotaRate};
 pub use admin::topics::{DeletedRecords, ReplicaSize, ReplicaSizes, TopicSetting};

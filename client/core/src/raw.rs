@@ -10,11 +10,10 @@ use logd_proto::messages::{MetadataResponse, RequestResponsePair};
 use crate::connection::Connection;
 use crate::error::{AdminError, ConsumeError, LoginError, RequestError};
 use crate::{
-    Acl, Admin, BrokerInfo, Client, ClientBuilder, CommittedOffset, Consumer, GroupConsumer,
-    KeyHash, Login, OffsetAt, OffsetFound, Quota, RetryPolicy,
+    Acl, Admin, BrokerInfo, Client, ClientBuilder, CommittedOffset, KeyHash, Login, OffsetAt,
+    OffsetFound, Quota, RetryPolicy,
 };
 
-pub use crate::consumer::transactions::TransactionTracker;
 pub use crate::producer::DELIVERY_TIMEOUT;
 
 /// The metadata of some topics, or of all, from two brokers. It also refreshes the client's cache.
@@ -70,16 +69,6 @@ pub fn retry_policy(builder: &ClientBuilder) -> RetryPolicy {
 /// The partition that a producer chooses for a key; `None` if it treats the key as null.
 pub fn partition_of(hash: KeyHash, key: &[u8], partitions: usize) -> Option<i32> {
     i32::try_from(hash.partition(key, partitions)?).ok()
-}
-
-/// The transactions that a consumer has fetched since the first call.
-pub fn transactions(consumer: &mut Consumer) -> &TransactionTracker {
-    consumer.transactions.get_or_insert_default()
-}
-
-/// Like [`transactions`], for a member of a group.
-pub fn member_transactions(member: &mut GroupConsumer) -> &TransactionTracker {
-    transactions(&mut member.fetcher)
 }
 
 /// The offsets at which the partitions end for `read_committed` consumers.
@@ -224,14 +213,4 @@ impl RawConnection {
             .call(request, version_max, self.timeout)
             .await
     }
-}
-
-/// The number of ACLs that `logctl export` carries, and descriptions of the others.
-///
-/// # Errors
-/// If the cluster has no authorizer, or refuses the request.
-pub async fn count_acls(client: &Client) -> Result<(usize, Vec<String>), AdminError> {
-    let mut omitted = Vec::new();
-    let acls = client.admin().describe_acls(&mut omitted).await?;
-    Ok((acls.len(), omitted))
 }

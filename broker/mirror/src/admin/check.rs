@@ -64,9 +64,9 @@ pub async fn check(
         &mut response,
     ))
     .await?;
-    for group in Box::pin(source.client.admin().list_groups_with_types()).await? {
-        let why = match group.listing.protocol_type.as_str() {
-            _ if !filter.has_group(&group.listing.id) => continue,
+    for group in Box::pin(source.client.admin().list_groups()).await? {
+        let why = match group.protocol_type.as_str() {
+            _ if !filter.has_group(&group.id) => continue,
             _ if is_share_group(&group) => Some(
                 "a share group's state is not copied: drain it, and set its start offsets here",
             ),
@@ -78,7 +78,7 @@ pub async fn check(
         response.groups += u32::from(!is_share_group(&group));
         response
             .findings
-            .extend(why.map(|why| finding(false, format!("group {}", group.listing.id), why)));
+            .extend(why.map(|why| finding(false, format!("group {}", group.id), why)));
     }
     response
         .findings

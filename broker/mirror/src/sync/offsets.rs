@@ -10,7 +10,7 @@ use crate::filter::LinkFilter;
 use crate::link::OffsetReport;
 use crate::source::{Source, SourceLeader, SourceTopics};
 use futures_util::future::join_all;
-use logd_client_core::{CommittedOffset, ErrorCode, TypedGroupListing, raw};
+use logd_client_core::{CommittedOffset, ErrorCode, GroupListing, raw};
 use logd_cluster::{COPIED_OFFSET_EPOCH, ClusterState};
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::mirror::{
@@ -30,28 +30,28 @@ const OFFSET_AHEAD: &str = "is ahead of the source: reset it with `logctl group 
 /// Unchanged offsets are committed again, or they would expire here while their group is alive on the source.
 const RECOMMIT_INTERVAL: Duration = Duration::from_secs(3_600);
 
-pub fn is_share_group(group: &TypedGroupListing) -> bool {
-    group.listing.protocol_type == "share"
+pub fn is_share_group(group: &GroupListing) -> bool {
+    group.protocol_type == "share"
 }
 
-fn has_members(group: &TypedGroupListing) -> bool {
+fn has_members(group: &GroupListing) -> bool {
     // Brokers before Kafka 2.6 list no state.
-    !["", "empty", "dead"].contains(&group.listing.state.to_lowercase().as_str())
+    !["", "empty", "dead"].contains(&group.state.to_lowercase().as_str())
 }
 
 /// A group that only got commits from outside has no protocol.
-fn had_members(group: &TypedGroupListing) -> bool {
-    !group.listing.protocol_type.is_empty()
+fn had_members(group: &GroupListing) -> bool {
+    !group.protocol_type.is_empty()
 }
 
-type Groups = BTreeMap<String, TypedGroupListing>;
+type Groups = BTreeMap<String, GroupListing>;
 type LocalOffsets = BTreeMap<(String, i32), (CommittedOffset, OffsetOwner)>;
 
 async fn list_groups(cluster: &Source) -> Result<Groups> {
-    let groups = Box::pin(cluster.client.admin().list_groups_with_types()).await?;
+    let groups = Box::pin(cluster.client.admin().list_groups()).await?;
     Ok(groups
         .into_iter()
-        .map(|group| (group.listing.id.clone(), group))
+        .map(|group| (group.id.clone(), group))
         .collect())
 }
 

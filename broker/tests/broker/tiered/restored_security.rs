@@ -1,6 +1,6 @@
 //! A cluster restore and the backup's dynamic security settings.
 
-use super::fixture::{BACKUP, Bucket, admin, back_up};
+use super::fixture::{BACKUP, Bucket, admin, back_up, without_options};
 use crate::common::requests::{SET, alter_or_try};
 use crate::common::{Broker, free_addresses, until_seen};
 use crate::secure_files::is_served;

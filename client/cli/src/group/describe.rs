@@ -12,7 +12,7 @@ use logctl_common::failure::{Exit, Failure, Tally};
 use logctl_common::lookup;
 use logctl_common::output::{Format, Shown, Table, count, joined, or_dash};
 use logd_client_core::error::{AdminError, ConsumeError, MetadataError};
-use logd_client_core::{Admin, ErrorCode, GroupDetails, MemberDetails, OffsetAt, TopicInfo};
+use logd_client_core::{Admin, ErrorCode, GroupDescription, GroupMember, OffsetAt, TopicInfo};
 use logd_client_tools::inspect::times;
 use serde::Serialize;
 
@@ -222,7 +222,7 @@ fn table_of(rows: &[Vec<Column>]) -> Table {
 }
 
 impl Member {
-    fn new(member: &MemberDetails) -> Member {
+    fn new(member: &GroupMember) -> Member {
         let assigned = |partitions: &Vec<(String, i32)>| {
             let partitions = partitions.iter().cloned();
             partitions
@@ -338,7 +338,7 @@ async fn all(admin: &Admin, groups: &[String]) -> Result<AllDescribed, Failure> 
 }
 
 pub(super) async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
-    let group = admin.describe_group_details(id).await?;
+    let group = admin.describe_group(id).await?;
     let mut committed = committed_offsets(admin, id).await?;
     if group.state == "Dead" && group.members.is_empty() && committed.is_empty() {
         return Err(unknown(admin, id).await);
@@ -372,7 +372,7 @@ pub(super) async fn describe_one(admin: &Admin, id: &str) -> Result<Described, F
 /// Brokers omit the topics that a user may not describe, and their offsets, as if they had been deleted.
 async fn hidden_topics(
     admin: &Admin,
-    group: &GroupDetails,
+    group: &GroupDescription,
     topics: &[TopicInfo],
     wanted: &BTreeSet<(String, i32)>,
 ) -> Result<Option<String>, Failure> {
@@ -438,7 +438,7 @@ async fn offsets(
 
 /// Puts together what was found out. Pure.
 fn described(
-    group: GroupDetails,
+    group: GroupDescription,
     committed: &BTreeMap<(String, i32), i64>,
     wanted: &BTreeSet<(String, i32)>,
     starts: &BTreeMap<(String, i32), i64>,
@@ -502,12 +502,12 @@ mod tests {
 
     /// Two partitions assigned, one of them never committed; one committed of a topic since deleted.
     fn readers() -> Described {
-        let mut member = MemberDetails::default();
+        let mut member = GroupMember::default();
         member.id = "logctl-1".into();
         member.client_id = "logctl".into();
         member.host = "/127.0.0.1".into();
         member.assigned = vec![at("orders", 1), at("orders", 0)];
-        let mut group = GroupDetails::default();
+        let mut group = GroupDescription::default();
         group.id = "readers".into();
         group.state = "Stable".into();
         group.protocol_type = "consumer".into();

@@ -84,16 +84,16 @@ impl Shown for List {
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let admin = context.connect().await?.admin();
-    let groups = admin.list_groups_with_types().await?;
+    let groups = admin.list_groups().await?;
     let wanted =
         |state: &str| options.state.is_empty() || options.state.iter().any(|one| one.is(state));
     let groups = groups.into_iter();
-    let groups = groups.filter(|group| wanted(&group.listing.state));
+    let groups = groups.filter(|group| wanted(&group.state));
     let listed = groups.map(|group| Listed {
-        group: group.listing.id,
-        state: some(group.listing.state),
-        protocol_type: some(group.listing.protocol_type),
-        coordinator: group.listing.coordinator,
+        group: group.id,
+        state: some(group.state),
+        protocol_type: some(group.protocol_type),
+        coordinator: group.coordinator,
         group_type: group.group_type.to_string(),
     });
     let listed = listed.filter(|group| {

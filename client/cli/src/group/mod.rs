@@ -128,20 +128,18 @@ mod tests {
     use logd_client_core::error::RequestError;
 
     fn group(state: &str, members: usize) -> GroupDescription {
-        let member = |number| GroupMember {
-            id: format!("m{number}"),
-            client_id: format!("app\u{1b}{number}"),
-            host: "/10.0.0.1".into(),
-            assigned: Vec::new(),
+        let member = |number| {
+            let mut member = GroupMember::default();
+            member.id = format!("m{number}");
+            member.client_id = format!("app\u{1b}{number}");
+            member.host = "/10.0.0.1".into();
+            member
         };
-        GroupDescription {
-            id: "readers".into(),
-            state: state.into(),
-            protocol_type: "consumer".into(),
-            protocol: "range".into(),
-            coordinator: "127.0.0.1:9092".into(),
-            members: (0..members).map(member).collect(),
-        }
+        let mut group = GroupDescription::default();
+        group.id = "readers".into();
+        group.state = state.into();
+        group.members = (0..members).map(member).collect();
+        group
     }
 
     fn said(group: &GroupDescription) -> String {

@@ -58,8 +58,8 @@ impl Group {
             lags.sum::<Option<i64>>()
         });
         Group {
-            group: group.listing.listing.id,
-            state: group.listing.listing.state,
+            group: group.listing.id,
+            state: group.listing.state,
             members: group.details.ok().map(|details| details.members.len()),
             lag,
         }

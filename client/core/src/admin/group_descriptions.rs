@@ -20,46 +20,18 @@ const DEAD: &str = "Dead";
 
 /// A group as returned by [`Admin::list_groups`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct GroupListing {
     /// The group id.
     pub id: String,
+    /// The rebalance protocol.
+    pub group_type: GroupType,
     /// The group state, such as `Stable` or `Empty`; an empty string if the broker does not report it.
     pub state: String,
     /// The protocol type, which is `consumer` for consumer groups.
     pub protocol_type: String,
     /// The address of the group coordinator.
     pub coordinator: String,
-}
-
-/// A group and its members.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupDescription {
-    /// The group id.
-    pub id: String,
-    /// `Stable`, `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Dead`; with the consumer protocol also
-    /// `Assigning` or `Reconciling`.
-    pub state: String,
-    /// The protocol type, which is `consumer` for consumer groups.
-    pub protocol_type: String,
-    /// The partition assignment strategy, such as `range`.
-    pub protocol: String,
-    /// The address of the group coordinator.
-    pub coordinator: String,
-    /// The current members.
-    pub members: Vec<GroupMember>,
-}
-
-/// One member of a group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupMember {
-    /// The member id.
-    pub id: String,
-    /// The member's `client.id`.
-    pub client_id: String,
-    /// The host that the member connects from.
-    pub host: String,
-    /// The assigned topics and partitions.
-    pub assigned: Vec<(String, i32)>,
 }
 
 /// The rebalance protocol of a group. Displays as Kafka's name for it, in lower case.
@@ -96,25 +68,16 @@ impl fmt::Display for GroupType {
     }
 }
 
-/// A group as returned by [`Admin::list_groups_with_types`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TypedGroupListing {
-    /// The id, state and coordinator.
-    pub listing: GroupListing,
-    /// The rebalance protocol.
-    pub group_type: GroupType,
-}
-
-/// A group as returned by [`Admin::describe_group_details`].
+/// A group as returned by [`Admin::describe_group`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct GroupDetails {
+pub struct GroupDescription {
     /// The group id.
     pub id: String,
     /// The rebalance protocol.
     pub group_type: GroupType,
-    /// As [`GroupDescription::state`].
+    /// `Stable`, `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Dead`; with the consumer protocol also
+    /// `Assigning` or `Reconciling`.
     pub state: String,
     /// The protocol type, which is `consumer` for consumer groups of both types.
     pub protocol_type: String,
@@ -127,13 +90,13 @@ pub struct GroupDetails {
     /// The group epoch for which the target assignment was computed. `None` in a classic group.
     pub assignment_epoch: Option<i32>,
     /// The current members.
-    pub members: Vec<MemberDetails>,
+    pub members: Vec<GroupMember>,
 }
 
-/// One member in [`GroupDetails`].
+/// One member in [`GroupDescription`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct MemberDetails {
+pub struct GroupMember {
     /// The member id.
     pub id: String,
     /// The `group.instance.id` of a static member.
@@ -150,67 +113,37 @@ pub struct MemberDetails {
     pub target: Option<Vec<(String, i32)>>,
 }
 
-impl From<GroupDetails> for GroupDescription {
-    fn from(group: GroupDetails) -> GroupDescription {
-        let members = group.members.into_iter().map(|member| GroupMember {
-            id: member.id,
-            client_id: member.client_id,
-            host: member.host,
-            assigned: member.assigned,
-        });
-        GroupDescription {
-            id: group.id,
-            state: group.state,
-            protocol_type: group.protocol_type,
-            protocol: group.assignor,
-            coordinator: group.coordinator,
-            members: members.collect(),
-        }
-    }
-}
-
 impl Admin {
     /// Lists the groups of all brokers, sorted by id.
     ///
     /// # Errors
     /// Fails if any broker does not respond, rather than returning a partial list.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, AdminError> {
-        let groups = self.list_groups_with_types().await?;
-        Ok(groups.into_iter().map(|group| group.listing).collect())
-    }
-
-    /// As [`list_groups`](Admin::list_groups), with each group's type.
-    ///
-    /// # Errors
-    /// Fails if any broker does not respond, rather than returning a partial list.
-    pub async fn list_groups_with_types(&self) -> Result<Vec<TypedGroupListing>, AdminError> {
         self.describe_cluster().await?;
         let mut groups = Vec::new();
         for broker in self.cluster.brokers() {
             let list = || self.list_groups_of(&broker);
             groups.extend(self.cluster.retrying(list).await?);
         }
-        groups.sort_by(|a, b| a.listing.id.cmp(&b.listing.id));
+        groups.sort_by(|a, b| a.id.cmp(&b.id));
         Ok(groups)
     }
 
     pub(crate) async fn list_groups_of(
         &self,
         broker: &BrokerInfo,
-    ) -> Result<Vec<TypedGroupListing>, AdminError> {
+    ) -> Result<Vec<GroupListing>, AdminError> {
         let connection = self.cluster.connection(broker.id, Purpose::General).await?;
         let timeout = self.cluster.settings.request_timeout;
         let request = ListGroupsRequest::default();
         let response = connection.call(&request, cap::NEWEST, timeout).await?;
         AdminError::check(&broker.addr, response.error_code, None)?;
-        let groups = response.groups.into_iter().map(|group| TypedGroupListing {
+        let groups = response.groups.into_iter().map(|group| GroupListing {
             group_type: GroupType::from_wire(&group.group_type),
-            listing: GroupListing {
-                id: group.group_id.into_string(),
-                state: group.group_state.into_string(),
-                protocol_type: group.protocol_type.into_string(),
-                coordinator: broker.addr.clone(),
-            },
+            id: group.group_id.into_string(),
+            state: group.group_state.into_string(),
+            protocol_type: group.protocol_type.into_string(),
+            coordinator: broker.addr.clone(),
         });
         Ok(groups.collect())
     }
@@ -218,21 +151,13 @@ impl Admin {
     /// Describes a consumer group of either protocol, or a share group. As in Kafka, an unknown group has the state `Dead` and no members.
     ///
     /// # Errors
-    /// Fails if the group coordinator does not respond or rejects the request.
-    pub async fn describe_group(&self, id: &str) -> Result<GroupDescription, AdminError> {
-        Ok(self.describe_group_details(id).await?.into())
-    }
-
-    /// As [`describe_group`](Admin::describe_group), with the type, epochs, instance ids and target assignments.
-    ///
-    /// # Errors
     /// Fails if the group coordinator does not respond or rejects the request. A group of the consumer protocol also
     /// requires the Describe permission on its topics.
-    pub async fn describe_group_details(&self, id: &str) -> Result<GroupDetails, AdminError> {
+    pub async fn describe_group(&self, id: &str) -> Result<GroupDescription, AdminError> {
         self.cluster.retrying(|| self.describe_group_once(id)).await
     }
 
-    async fn describe_group_once(&self, id: &str) -> Result<GroupDetails, AdminError> {
+    async fn describe_group_once(&self, id: &str) -> Result<GroupDescription, AdminError> {
         let coordinator = self.cluster.coordinator(id).await?;
         let connection = self.cluster.connection_to(&coordinator, Purpose::General);
         let connection = connection.await?;
@@ -247,11 +172,11 @@ impl Admin {
         if group.is_none() {
             group = self.describe_share_group(&connection, id).await?;
         }
-        let group = group.unwrap_or_else(|| GroupDetails {
+        let group = group.unwrap_or_else(|| GroupDescription {
             state: DEAD.to_owned(),
-            ..GroupDetails::default()
+            ..GroupDescription::default()
         });
-        Ok(GroupDetails {
+        Ok(GroupDescription {
             id: id.to_owned(),
             coordinator,
             ..group
@@ -263,7 +188,7 @@ impl Admin {
         &self,
         connection: &Connection,
         id: &str,
-    ) -> Result<Option<GroupDetails>, AdminError> {
+    ) -> Result<Option<GroupDescription>, AdminError> {
         let request = message!(ConsumerGroupDescribeRequest {
             group_ids: vec![id.into()]
         });
@@ -291,7 +216,7 @@ impl Admin {
         &self,
         connection: &Connection,
         id: &str,
-    ) -> Result<Option<GroupDetails>, AdminError> {
+    ) -> Result<Option<GroupDescription>, AdminError> {
         let request = message!(DescribeGroupsRequest {
             groups: vec![id.into()]
         });
@@ -315,8 +240,8 @@ impl Admin {
 
 pub(crate) fn consumer_details(
     group: consumer_group_describe_response::DescribedGroup,
-) -> GroupDetails {
-    let members = group.members.into_iter().map(|member| MemberDetails {
+) -> GroupDescription {
+    let members = group.members.into_iter().map(|member| GroupMember {
         id: member.member_id.into_string(),
         instance_id: member.instance_id.map(|id| id.into_string()),
         client_id: member.client_id.into_string(),
@@ -325,7 +250,7 @@ pub(crate) fn consumer_details(
         assigned: sorted_partitions(&member.assignment),
         target: Some(sorted_partitions(&member.target_assignment)),
     });
-    GroupDetails {
+    GroupDescription {
         id: group.group_id.into_string(),
         group_type: GroupType::Consumer,
         state: group.group_state.into_string(),
@@ -334,12 +259,12 @@ pub(crate) fn consumer_details(
         group_epoch: Some(group.group_epoch),
         assignment_epoch: Some(group.assignment_epoch),
         members: members.collect(),
-        ..GroupDetails::default()
+        ..GroupDescription::default()
     }
 }
 
-pub(crate) fn classic_details(group: describe_groups_response::DescribedGroup) -> GroupDetails {
-    let members = group.members.into_iter().map(|member| MemberDetails {
+pub(crate) fn classic_details(group: describe_groups_response::DescribedGroup) -> GroupDescription {
+    let members = group.members.into_iter().map(|member| GroupMember {
         id: member.member_id.into_string(),
         instance_id: member.group_instance_id.map(|id| id.into_string()),
         client_id: member.client_id.into_string(),
@@ -350,15 +275,15 @@ pub(crate) fn classic_details(group: describe_groups_response::DescribedGroup) -
             .flatten()
             .map(|(topic, index)| (topic.to_string(), *index))
             .collect(),
-        ..MemberDetails::default()
+        ..GroupMember::default()
     });
-    GroupDetails {
+    GroupDescription {
         id: group.group_id.into_string(),
         state: group.group_state.into_string(),
         protocol_type: group.protocol_type.into_string(),
         assignor: group.protocol_data.into_string(),
         members: members.collect(),
-        ..GroupDetails::default()
+        ..GroupDescription::default()
     }
 }
 

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use logd_proto::messages::describe_client_quotas_response as described;
 use logd_proto::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
-use logd_proto::{ErrorCode, message};
+use logd_proto::message;
 
 use super::Admin;
 use crate::cluster::cap;
@@ -147,34 +147,17 @@ impl Admin {
         Ok(quotas.collect())
     }
 
-    /// Replaces both byte rates of a user or client id: one that is `None` is removed. Other limits change only if they are `Some`.
-    ///
-    /// # Errors
-    /// Returns the broker's error code and message.
-    pub async fn set_quota(&self, quota: &Quota) -> Result<(), AdminError> {
-        match quota.ip {
-            Some(_) => self.merge_quota(quota).await,
-            None => self.alter_quota(quota, &[PRODUCE, CONSUME]).await,
-        }
-    }
-
     /// Replaces all limits of a user, client id or address: a limit that is `None` is removed. Use
     /// [`merge_quota`](Admin::merge_quota) to keep it.
     ///
     /// # Errors
     /// Returns the broker's error code and message.
-    pub async fn replace_quota(&self, quota: &Quota) -> Result<(), AdminError> {
-        if quota.ip.is_some() {
-            return self.alter_quota(quota, &[CONNECTION]).await;
-        }
-        let all = [PRODUCE, CONSUME, REQUEST, MUTATION];
-        match self.alter_quota(quota, &all).await {
-            // Early logd brokers have only byte rates, and refuse even to remove the others.
-            Err(error) if error.kafka_code() == Some(ErrorCode::InvalidRequest) => {
-                self.set_quota(quota).await
-            }
-            done => done,
-        }
+    pub async fn set_quota(&self, quota: &Quota) -> Result<(), AdminError> {
+        let limits: &[&str] = match quota.ip {
+            Some(_) => &[CONNECTION],
+            None => &[PRODUCE, CONSUME, REQUEST, MUTATION],
+        };
+        self.alter_quota(quota, limits).await
     }
 
     /// Sets the limits that are `Some` in `quota` and leaves the others unchanged, like `kafka-configs --add-config`.

@@ -11,7 +11,7 @@ use logd_proto::messages::{
 };
 use logd_proto::{ErrorCode, message};
 
-use super::group_descriptions::{GroupDetails, GroupType, MemberDetails};
+use super::group_descriptions::{GroupDescription, GroupMember, GroupType};
 use super::{Admin, CommittedOffset};
 use crate::cluster::cap;
 use crate::connection::Connection;
@@ -34,7 +34,7 @@ impl Admin {
         &self,
         connection: &Connection,
         id: &str,
-    ) -> Result<Option<GroupDetails>, AdminError> {
+    ) -> Result<Option<GroupDescription>, AdminError> {
         let request = message!(ShareGroupDescribeRequest {
             group_ids: vec![id.into()]
         });
@@ -58,16 +58,16 @@ impl Admin {
                     .iter()
                     .map(|index| (t.topic_name.to_string(), *index))
             });
-            MemberDetails {
+            GroupMember {
                 assigned: assigned.collect(),
                 id: member.member_id.into_string(),
                 client_id: member.client_id.into_string(),
                 host: member.client_host.into_string(),
                 epoch: Some(member.member_epoch),
-                ..MemberDetails::default()
+                ..GroupMember::default()
             }
         });
-        Ok(Some(GroupDetails {
+        Ok(Some(GroupDescription {
             id: id.to_owned(),
             group_type: GroupType::Other(SHARE.to_owned()),
             state: group.group_state.into_string(),
@@ -76,7 +76,7 @@ impl Admin {
             group_epoch: Some(group.group_epoch),
             assignment_epoch: Some(group.assignment_epoch),
             members: members.collect(),
-            ..GroupDetails::default()
+            ..GroupDescription::default()
         }))
     }
 

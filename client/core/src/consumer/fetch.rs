@@ -77,8 +77,6 @@ pub(super) struct Taken {
     /// The leader epochs of the batches, each after the offset from which it applies.
     pub epochs: Vec<(i64, i32)>,
     pub memory: Option<Arc<Reservation>>,
-    /// As the broker sent them, with transaction markers.
-    pub batches: Bytes,
 }
 
 #[derive(Debug)]
@@ -240,9 +238,8 @@ fn unpack(
                 let bytes = partition.records.unwrap_or_default();
                 received += bytes.len();
                 let aborted = Aborted::new(partition.aborted_transactions);
-                let read = read_records(bytes.clone(), want, aborted, &mut room);
+                let read = read_records(bytes, want, aborted, &mut room);
                 read.map_err(Trouble::Corrupt).map(|records| Taken {
-                    batches: bytes,
                     high_watermark: partition.high_watermark,
                     preferred_replica: Some(partition.preferred_read_replica).filter(|id| *id >= 0),
                     ..records

@@ -18,7 +18,6 @@ use super::options::{FetchOptions, PartitionKey, Position, Positions, StartAt};
 use super::partition::{FetchPosition, PartitionState};
 use super::seek::{Found, Sought, look_up};
 use super::stream::one_by_one;
-use super::transactions::TransactionTracker;
 use super::validation::{EpochEnd, epoch_ends};
 use crate::cluster::{Cluster, DedicatedConnections, TopicInfo};
 use crate::error::{ConsumeError, MetadataError};
@@ -63,7 +62,6 @@ pub struct Consumer {
     /// The last error that is being retried.
     trouble: Option<(PartitionKey, ConsumeError)>,
     waited: WaitClock,
-    pub(crate) transactions: Option<TransactionTracker>,
 }
 
 /// The requests for one broker.
@@ -97,7 +95,6 @@ impl Consumer {
             followers_allowed_at: Instant::now(),
             trouble: None,
             waited: WaitClock::default(),
-            transactions: None,
         }
     }
 
@@ -614,8 +611,7 @@ impl Consumer {
         };
         let (topic, partition) = key.clone();
         match result {
-            Ok(mut taken) => {
-                let batches = std::mem::take(&mut taken.batches);
+            Ok(taken) => {
                 state.topic_id = topic_id;
                 state.leader_epochs.validated_in = Some(leader_epoch);
                 if let Some(follower) = taken.preferred_replica {
@@ -625,9 +621,6 @@ impl Consumer {
                 state.on_fetched(offset, taken);
                 if state.has_records() && !had_records {
                     self.ready.push_back(key.clone());
-                }
-                if let Some(transactions) = &mut self.transactions {
-                    transactions.observe(&key, batches);
                 }
                 self.on_success(&key);
                 Ok(())

@@ -5,7 +5,6 @@ pub(crate) mod ack;
 pub(crate) mod fetch;
 pub(crate) mod group;
 pub(crate) mod share;
-pub(crate) mod transactions;
 
 mod backoff;
 mod builder;

@@ -11,7 +11,7 @@ use logd_proto::messages::{
 use logd_proto::{ErrorCode, StrBytes, message};
 
 use crate::admin::group_descriptions::{
-    GroupDetails, GroupType, TypedGroupListing, classic_details, consumer_details,
+    GroupDescription, GroupListing, GroupType, classic_details, consumer_details,
 };
 use crate::admin::share_groups::SHARE;
 use crate::admin::transactions::TransactionListing;
@@ -34,10 +34,10 @@ pub struct Survey<T> {
 /// A group with its offsets and members.
 #[derive(Debug)]
 pub struct GroupSurvey {
-    pub listing: TypedGroupListing,
+    pub listing: GroupListing,
     pub coordinator: i32,
     pub offsets: Result<Vec<CommittedOffset>, ErrorCode>,
-    pub details: Result<GroupDetails, ErrorCode>,
+    pub details: Result<GroupDescription, ErrorCode>,
 }
 
 /// Offsets by topic and partition. `None` means that all records are older than the requested time.
@@ -99,12 +99,9 @@ async fn groups_of(admin: &Admin, broker: BrokerInfo) -> Result<Vec<GroupSurvey>
     }
     let mut offsets = committed_offsets(admin, broker.id, &listed).await?;
     let mut details = members(admin, broker.id, &listed).await?;
-    for group in listed
-        .iter()
-        .filter(|group| group.listing.protocol_type == SHARE)
-    {
+    for group in listed.iter().filter(|group| group.protocol_type == SHARE) {
         let (id, connection) = (
-            &group.listing.id,
+            &group.id,
             admin
                 .cluster
                 .connection(broker.id, Purpose::General)
@@ -121,8 +118,8 @@ async fn groups_of(admin: &Admin, broker: BrokerInfo) -> Result<Vec<GroupSurvey>
     }
     let groups = listed.into_iter().map(|listing| GroupSurvey {
         coordinator: broker.id,
-        offsets: (offsets.remove(&listing.listing.id)).unwrap_or(Ok(Vec::new())),
-        details: (details.remove(&listing.listing.id)).unwrap_or(Ok(GroupDetails::default())),
+        offsets: (offsets.remove(&listing.id)).unwrap_or(Ok(Vec::new())),
+        details: (details.remove(&listing.id)).unwrap_or(Ok(GroupDescription::default())),
         listing,
     });
     Ok(groups.collect())
@@ -140,11 +137,11 @@ fn check(code: i16) -> Result<(), ErrorCode> {
 async fn committed_offsets(
     admin: &Admin,
     broker: i32,
-    listed: &[TypedGroupListing],
+    listed: &[GroupListing],
 ) -> Result<ByGroup<Vec<CommittedOffset>>, RequestError> {
     let groups = listed.iter().map(|group| {
         message!(OffsetFetchRequestGroup {
-            group_id: group.listing.id.as_str().into(),
+            group_id: group.id.as_str().into(),
             member_epoch: -1,
             topics: None,
         })
@@ -179,13 +176,13 @@ async fn committed_offsets(
 async fn members(
     admin: &Admin,
     broker: i32,
-    listed: &[TypedGroupListing],
-) -> Result<ByGroup<GroupDetails>, RequestError> {
+    listed: &[GroupListing],
+) -> Result<ByGroup<GroupDescription>, RequestError> {
     let (mut classic, mut consumer) = (Vec::<StrBytes>::new(), Vec::<StrBytes>::new());
-    for group in listed.iter().filter(|group| group.listing.state != "Empty") {
+    for group in listed.iter().filter(|group| group.state != "Empty") {
         match group.group_type {
-            GroupType::Consumer => consumer.push(group.listing.id.as_str().into()),
-            _ => classic.push(group.listing.id.as_str().into()),
+            GroupType::Consumer => consumer.push(group.id.as_str().into()),
+            _ => classic.push(group.id.as_str().into()),
         }
     }
     let connection = admin.cluster.connection(broker, Purpose::General).await?;

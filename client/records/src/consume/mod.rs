@@ -204,7 +204,7 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
     }
     if let (Err(failure), Some(group)) = (&end, &options.group)
         && failure.has_code(logd_client_core::ErrorCode::InconsistentGroupProtocol)
-        && let Ok(details) = client.admin().describe_group_details(group).await
+        && let Ok(details) = client.admin().describe_group(group).await
         && details.protocol_type == "share"
     {
         let wrong_type = Failure::new(failure.exit(), format!("group {group:?} is a share group"));

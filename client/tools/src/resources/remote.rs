@@ -148,7 +148,7 @@ pub fn execute<'a>(admin: &'a Admin, change: &'a Change) -> BoxFuture<'a, Result
             Change::DeleteUser(name) => admin.delete_user(name).await,
             Change::CreateAcls(acls) => admin.create_acls(acls).await,
             Change::DeleteAcls(acls) => admin.delete_acls(acls).await,
-            Change::SetQuota { new, .. } => admin.replace_quota(new).await,
+            Change::SetQuota { new, .. } => admin.set_quota(new).await,
         }
     })
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use http::StatusCode;
 use logd_client_core::{
-    CommittedOffset, GroupDetails, MemberDetails, Operation, ResourceKind, TopicInfo,
+    CommittedOffset, GroupDescription, GroupMember, Operation, ResourceKind, TopicInfo,
 };
 use serde::Serialize;
 
@@ -46,7 +46,7 @@ struct MemberRow {
 }
 
 impl MemberRow {
-    fn new(member: &MemberDetails) -> MemberRow {
+    fn new(member: &GroupMember) -> MemberRow {
         let by_topic = |partitions: &Vec<(String, i32)>| {
             let mut topics = BTreeMap::<String, Vec<i32>>::new();
             for (topic, partition) in partitions {
@@ -73,7 +73,7 @@ impl MemberRow {
 
 /// Each part is `None` if it could not be loaded.
 pub(super) struct Group {
-    pub details: Option<GroupDetails>,
+    pub details: Option<GroupDescription>,
     pub offsets: Option<Vec<CommittedOffset>>,
     pub topics: Option<Vec<TopicInfo>>,
 }
@@ -86,10 +86,7 @@ pub(super) async fn load(
 ) -> Result<Group, Box<Response>> {
     let admin = viewer.client().admin();
     let (details, offsets, topics) = tokio::join!(
-        notices.load(
-            "the group's members",
-            Box::pin(admin.describe_group_details(id))
-        ),
+        notices.load("the group's members", Box::pin(admin.describe_group(id))),
         notices.load("the group's offsets", Box::pin(admin.group_offsets(id))),
         notices.load("the topics", Box::pin(admin.list_topics())),
     );

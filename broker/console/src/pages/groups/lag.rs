@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use logd_client_core::{CommittedOffset, GroupDetails, OffsetAt, TopicInfo};
+use logd_client_core::{CommittedOffset, GroupDescription, OffsetAt, TopicInfo};
 use logd_client_core::{Operation, ResourceKind};
 use logd_client_tools::inspect::survey::{self, Offsets};
 use logd_proto::rpc::admin::LogPosition;
@@ -51,7 +51,7 @@ pub(super) struct TotalLag {
 /// The partitions for which a group has committed or that its members have.
 pub(super) fn partitions(
     offsets: &[CommittedOffset],
-    details: Option<&GroupDetails>,
+    details: Option<&GroupDescription>,
 ) -> Vec<PartitionLag> {
     let mut rows = BTreeMap::<(&str, i32), (Option<i64>, Option<&str>)>::new();
     for at in offsets {

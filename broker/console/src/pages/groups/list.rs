@@ -40,8 +40,8 @@ impl GroupRow {
     fn new(group: GroupSurvey) -> GroupRow {
         let (offsets, details) = (group.offsets.ok(), group.details.ok());
         GroupRow {
-            id: group.listing.listing.id,
-            state: group.listing.listing.state,
+            id: group.listing.id,
+            state: group.listing.state,
             protocol: group.listing.group_type.to_string(),
             coordinator: group.coordinator,
             members: details.as_ref().map(|details| details.members.len()),
