@@ -72,7 +72,7 @@ pub fn combine(mut errors: Vec<ConnectError>, network_hint: &str) -> Failure {
         }
         Some(ConnectErrorKind::NotAuthorized) => {
             "as a super user, run `logctl acl allow User:CN=NAME --operation describe --on-cluster`, with the principal that \
-             `logctl security denied` shows. Changes also need alter, and older brokers describe-configs"
+             `logctl security denied` shows. Changes also need alter"
         }
         Some(ConnectErrorKind::Unreachable) | None => {
             let message = format!("cannot reach the admin API of any broker: {details}");

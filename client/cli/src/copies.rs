@@ -96,7 +96,7 @@ impl From<api::ListCopiesResponse> for CopyStatus {
 }
 
 impl CopyStatus {
-    /// `None` if the broker is too old, or does not respond. No command decides its result by this status.
+    /// `None` if the broker does not respond. No command decides its result by this status.
     pub async fn fetch(operator: &mut Operator) -> Option<Self> {
         let asked = operator.ask("copies", |mut client| async move {
             client

@@ -13,7 +13,6 @@ use logctl_common::args;
 use logctl_common::context::Context;
 use logctl_common::endpoints::{broker_configs, from_here};
 use logctl_common::failure::Failure;
-use logctl_common::output::Out;
 use logd_client_core::{Client as Kafka, RetryPolicy, Tls};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
@@ -31,7 +30,6 @@ pub struct Discovery {
     access: Access,
     /// For where operators are answered.
     tls: Option<Tls>,
-    out: Out,
     /// Knows the brokers that the user did not name, once it is connected.
     kafka: Option<Kafka>,
 }
@@ -42,7 +40,6 @@ impl Discovery {
             brokers: context.brokers.clone(),
             access: context.access.clone(),
             tls,
-            out: context.out,
             kafka: None,
         }
     }
@@ -73,7 +70,7 @@ impl Discovery {
         let cluster = kafka.admin().describe_cluster().await?;
         let mut asking = JoinSet::new();
         for broker in cluster.brokers {
-            let (kafka, id, out) = (kafka.clone(), cluster.id.clone(), self.out);
+            let (kafka, id) = (kafka.clone(), cluster.id.clone());
             let tls = self.tls.clone();
             asking.spawn(async move {
                 let lacks_certificate = tls.as_ref().is_some_and(|tls| !tls.has_certificate());
@@ -87,16 +84,13 @@ impl Discovery {
                     }
                     _ => error,
                 })?;
-                let address = told.map(|told| from_here(&told, &broker.addr));
-                let address = address.unwrap_or_else(|| {
-                    out.note(&format!(
-                        "broker {} is too old to advertise its admin API address: trying {}",
-                        broker.id,
-                        args::OPERATORS
-                    ));
-                    args::OPERATORS.to_owned()
-                });
-                knock(address, id, limit, tls).await
+                let address = told.ok_or_else(|| {
+                    let id = broker.id;
+                    ConnectError::from(format!(
+                        "broker {id} advertises no admin API address, so it may not be logd"
+                    ))
+                })?;
+                knock(from_here(&address, &broker.addr), id, limit, tls).await
             });
         }
         let mut silent = Vec::new();

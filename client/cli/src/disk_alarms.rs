@@ -57,7 +57,7 @@ pub async fn fetch(context: &Context, operator: &mut Operator, brokers: &[i32]) 
     if brokers.is_empty() {
         return DiskAlarms::default();
     }
-    let Ok(Some(loads)) = load::fetch(operator).await else {
+    let Ok(loads) = load::fetch(operator).await else {
         return DiskAlarms::default();
     };
     let admin = &operator.kafka(context).await.ok();

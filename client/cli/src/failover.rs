@@ -4,7 +4,6 @@ use logctl_common::args::PartitionName;
 use logctl_common::output::{Out, escaped};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
-use tonic::Code;
 
 use crate::operator::Operator;
 
@@ -63,7 +62,7 @@ impl FailoverList {
     }
 }
 
-/// The replicas of one topic, or of all. A build without this call does not fail over.
+/// The replicas of one topic, or of all.
 pub async fn list(operator: &mut Operator, topic: Option<&str>) -> FailoverList {
     let topic = topic.unwrap_or_default().to_owned();
     let response = operator.ask("failovers", |mut client| async move {
@@ -72,7 +71,7 @@ pub async fn list(operator: &mut Operator, topic: Option<&str>) -> FailoverList 
         client.list_failovers(request).await
     });
     let response = response.await;
-    let is_unknown = matches!(&response, Err(refused) if refused.code != Some(Code::Unimplemented));
+    let is_unknown = response.is_err();
     let response = response.unwrap_or_default();
     let replicas = response.replicas.into_iter();
     let shown = replicas.map(|replica| FailoverReplica {

@@ -5,27 +5,19 @@ use logctl_common::failure::Failure;
 use logctl_common::output::or_dash;
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
-use tonic::Code;
 
 use crate::operator::Operator;
-
-pub const TOO_OLD: &str = "the broker that answered is too old to report load";
 
 /// The headers of [`Load::cells`].
 pub const HEADERS: [&str; 8] = [
     ">DATA", ">DISK", ">IN/S", ">OUT/S", ">CPU", ">FSYNC", ">AGE", "ALARMS",
 ];
 
-/// `None` if the broker does not know the request.
-pub async fn fetch(operator: &mut Operator) -> Result<Option<api::DescribeLoadResponse>, Failure> {
+pub async fn fetch(operator: &mut Operator) -> Result<api::DescribeLoadResponse, Failure> {
     let response = operator.ask("load", |mut client| async move {
         client.describe_load(api::DescribeLoadRequest {}).await
     });
-    match response.await {
-        Ok(response) => Ok(Some(response)),
-        Err(refused) if refused.code == Some(Code::Unimplemented) => Ok(None),
-        Err(refused) => Err(refused.into()),
-    }
+    Ok(response.await?)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

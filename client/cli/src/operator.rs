@@ -48,8 +48,8 @@ pub const STATUS_UNKNOWN: &str = "the status is unknown, because a broker did no
 /// Whom to ask.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Rpc {
-    /// Inter-broker addresses, where the admin API is served. Normally discovered through the bootstrap servers; for
-    /// older brokers logctl falls back to [default: 127.0.0.1:9645]
+    /// Inter-broker addresses, where the admin API is served. Normally discovered through the bootstrap servers; if
+    /// the default one does not respond, logctl tries 127.0.0.1:9645
     #[arg(
         long,
         value_name = "HOST:PORT,..",
@@ -329,7 +329,7 @@ impl Operator {
 }
 
 /// A hanging broker's kernel still accepts connections, so a question is asked too. If it is known which cluster is
-/// wanted, a broker of another is refused; one that is older does not say which is its own.
+/// wanted, a broker of another is refused.
 pub async fn knock(
     address: String,
     cluster: Option<String>,
@@ -485,7 +485,9 @@ fn refused(what: &str, at: &str, status: &Status, lost: bool) -> Refused {
         Code::Unavailable => Failure::new(Exit::Failed, message)
             .hint("this may be temporary; run `logctl cluster health` to find the cause"),
         Code::Unimplemented if status.message().is_empty() => Failure::new(Exit::Failed, message)
-            .hint("the broker does not support this request; it may be older than this logctl"),
+            .hint(
+                "the broker does not support this request; use the logctl of the brokers' release",
+            ),
         _ => Failure::new(Exit::Failed, message),
     };
     Refused {

@@ -4,7 +4,6 @@
 
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
-use tonic::Code;
 
 use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, STATUS_UNKNOWN};
 
@@ -23,7 +22,6 @@ pub struct PlacementWarning {
     pub detail: String,
 }
 
-/// Empty if the broker is too old to check.
 pub async fn fetch(operator: &mut Operator) -> Vec<PlacementWarning> {
     let response = operator.ask("replica placement", |mut client| async move {
         let request = api::ListPlacementProblemsRequest { local: false };
@@ -31,7 +29,6 @@ pub async fn fetch(operator: &mut Operator) -> Vec<PlacementWarning> {
     });
     let problems = match tokio::time::timeout(OPTIONAL_STATUS_TIMEOUT, response).await {
         Ok(Ok(response)) => response.problems,
-        Ok(Err(refused)) if refused.code == Some(Code::Unimplemented) => Vec::new(),
         Ok(Err(_)) | Err(_) => {
             return vec![PlacementWarning {
                 kind: "placement".into(),

@@ -91,11 +91,7 @@ impl Shown for Snapshot {
 }
 
 async fn snapshot(operator: &mut Operator) -> Result<Snapshot, Failure> {
-    let response = load::fetch(operator).await?.ok_or_else(|| {
-        let hint = "upgrade it, or pass the address of an upgraded broker with --rpc";
-        Failure::new(Exit::Failed, load::TOO_OLD).hint(hint)
-    })?;
-    Ok(response.into())
+    Ok(load::fetch(operator).await?.into())
 }
 
 pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {

@@ -47,7 +47,7 @@ impl From<api::StatusResponse> for RemoteHealth {
 }
 
 impl RemoteHealth {
-    /// `None` if the broker has no bucket, is older or denies the request.
+    /// `None` if the broker has no bucket or denies the request.
     pub async fn fetch(operator: &mut Operator) -> Option<Self> {
         Self::from_request(fetch_status(operator, None)).await
     }

@@ -85,7 +85,7 @@ async fn fetch_status(
     response.await
 }
 
-/// `None` if the broker has no bucket, is older, denies the request or does not respond.
+/// `None` if the broker has no bucket, denies the request or does not respond.
 pub async fn optional_status(
     operator: &mut Operator,
     topic: Option<&str>,

@@ -125,12 +125,7 @@ async fn verify_metadata(
         operator.ask_backup("verifying the metadata", timeout, |mut client| async move {
             client.verify(api::VerifyRequest::default()).await
         });
-    match response.await {
-        Err(refused) if refused.code == Some(Code::NotFound) => Ok(vec![
-            "no topic is uploaded, and this broker is too old to verify the metadata alone".into(),
-        ]),
-        response => Ok(response?.damaged),
-    }
+    Ok(response.await?.damaged)
 }
 
 /// A topic's records may be unreadable without their schemas. Returns the problems of their backup, if they have one.

@@ -260,13 +260,13 @@ fn vitals(cluster: &Cluster) -> impl Iterator<Item = (i32, &api::Vitals)> {
     brokers.filter_map(|broker| Some((broker.node_id, broker.vitals.as_ref()?)))
 }
 
-const OLDER: &str = "the brokers are too old to report this";
+const UNREPORTED: &str = "no broker reported this";
 
 fn clocks(check: &'static str, cluster: &Cluster) -> Finding {
     const ADVICE: &str = "synchronize all clocks with an NTP service such as chrony or systemd-timesyncd. Retention \
          and offset lookups by time depend on record timestamps";
     let Some(here) = cluster.clock_ahead_ms else {
-        return Finding::unknown(check, OLDER);
+        return Finding::unknown(check, UNREPORTED);
     };
     let clocks = cluster.brokers.iter().filter_map(|broker| {
         let ahead = here + broker.clock_ahead_ms?;
@@ -286,7 +286,7 @@ fn open_files(check: &'static str, cluster: &Cluster) -> Finding {
     const ADVICE: &str = "raise the limit of the broker's process and restart it: LimitNOFILE= in its systemd unit, \
                           ulimit -n in a shell, --ulimit nofile= for containers; 100000 is plenty";
     if vitals(cluster).next().is_none() {
-        return Finding::unknown(check, OLDER);
+        return Finding::unknown(check, UNREPORTED);
     }
     let few = vitals(cluster).filter_map(|(broker, vitals)| {
         let (open, max) = (vitals.open_files.unwrap_or(0), vitals.open_files_max?);
@@ -318,7 +318,7 @@ fn disks(check: &'static str, cluster: &Cluster) -> Finding {
     let described = alarmed.iter().map(|broker| alarms.describe(*broker));
     let found: Vec<String> = described.chain(low.into_values()).collect();
     if found.is_empty() && vitals(cluster).next().is_none() {
-        return Finding::unknown(check, OLDER);
+        return Finding::unknown(check, UNREPORTED);
     }
     Finding::of(check, found, advice, String::new())
 }
@@ -387,11 +387,11 @@ fn storage(check: &'static str, cluster: &Cluster) -> Finding {
     const ADVICE: &str = "disks keep filling while these tasks are blocked; docs/full-disk.md#blocked-tasks has a \
          remedy for each cause";
     let Some(blocked) = &cluster.blocked else {
-        return Finding::unknown(check, "the broker is too old, or did not respond");
+        return Finding::unknown(check, "the broker did not respond");
     };
     if blocked.tasks.is_empty() && !blocked.unreported_brokers.is_empty() {
         let brokers = joined(&blocked.unreported_brokers);
-        return Finding::unknown(check, format!("too old, or no response: broker {brokers}"));
+        return Finding::unknown(check, format!("no response: broker {brokers}"));
     }
     // Only the first few are shown, so whole disks come first.
     let mut tasks: Vec<_> = blocked.tasks.iter().collect();

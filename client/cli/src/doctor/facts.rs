@@ -46,7 +46,7 @@ pub struct Cluster {
     pub brokers: Vec<api::Broker>,
     pub health: api::HealthResponse,
     pub disk_alarms: DiskAlarms,
-    /// Absent if the broker is too old, or did not respond.
+    /// Absent if the broker did not respond.
     pub blocked: Option<api::ListBlockedTasksResponse>,
     /// How far the clock of the broker that answers is ahead of this machine's.
     pub clock_ahead_ms: Option<i64>,

@@ -15,7 +15,7 @@ pub struct MirrorHealth {
 }
 
 impl MirrorHealth {
-    /// `None` if there is no link, or if the broker is older or denies the request.
+    /// `None` if there is no link, or if the broker denies the request.
     pub async fn fetch(operator: &mut Operator) -> Option<Self> {
         let links = tokio::time::timeout(OPTIONAL_STATUS_TIMEOUT, fetch_status(operator, None));
         let Ok(links) = links.await else {

@@ -151,11 +151,7 @@ impl Shown for Node {
 
 pub(super) async fn list(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
     let brokers = operator.cluster().await?.brokers;
-    let response = load::fetch(operator).await?;
-    let notice = response.is_none().then(|| load::TOO_OLD.to_owned());
-    let loads = response
-        .map(|response| response.brokers)
-        .unwrap_or_default();
+    let loads = load::fetch(operator).await?.brokers;
     let nodes = brokers.into_iter().map(|broker| {
         let entry = loads.iter().find(|entry| entry.node_id == broker.node_id);
         NodeWithLoad {
@@ -164,9 +160,6 @@ pub(super) async fn list(context: &Context, operator: &mut Operator) -> Result<E
         }
     });
     context.out.show(&List(nodes.collect()))?;
-    if let Some(notice) = notice {
-        context.out.note(&notice);
-    }
     Ok(Exit::Done)
 }
 

@@ -103,7 +103,7 @@ pub(super) fn revocation_differences(
                 .map(|copy| &copy.issuer_key_id)
                 .filter(|key| !key.is_empty())
                 .peekable();
-            // A list without a trusted signer may be that of an intermediate CA, and an older release reports no CAs.
+            // A list without a trusted signer may be that of an intermediate CA.
             let is_relevant = match signers.peek() {
                 _ if broker.certificates.is_none() => true,
                 None => !trusted.is_empty(),
@@ -246,7 +246,7 @@ mod tests {
         );
         assert!(
             differences(api::BrokerSecurity::default(), "a").contains("lacks"),
-            "an older release"
+            "a broker that reports no certificates"
         );
     }
 }

@@ -241,7 +241,7 @@ fn metadata_without_a_majority() {
 }
 
 #[test]
-fn what_older_brokers_do_not_tell_is_unknown_and_nothing_bad() {
+fn what_no_broker_reports_is_unknown() {
     let older = in_cluster(|cluster| {
         cluster.clock_ahead_ms = None;
         for broker in &mut cluster.brokers {
