@@ -5,7 +5,7 @@ image:
   repository: logd
   # Empty: the chart's appVersion.
   tag: ""
-  # The version of logd in the image, if the tag does not show it. Before 0.1.5 there are no hooks.
+  # The version of logd in the image, if the tag does not show it. The pods of 0.1.5 have no preStop hook.
   version: ""
   pullPolicy: IfNotPresent
   pullSecrets: []

@@ -84,10 +84,15 @@ impl RunningConfig {
                 rpc_tls = rpc_tls_of(&fs::read_to_string(path)?);
             }
         }
-        // Helm can leave the files of a failed upgrade behind. The chart of 0.1.4 lacks this key.
+        // Helm can leave the files of a failed upgrade behind.
         let pods = match fs::read_to_string(Path::new(directory).join("replicas")) {
             Ok(replicas) => replicas.trim().parse().map_err(io::Error::other)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => files,
+            Err(error) if error.kind() == io::ErrorKind::NotFound && files == 0 => 0,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(io::Error::other(
+                    "the running release's chart is older than 0.1.5; upgrade it to 0.1.5 first",
+                ));
+            }
             Err(error) => return Err(error),
         };
         let template = fs::read_to_string(Path::new(directory).join("template")).ok();
@@ -114,7 +119,7 @@ fn rpc_tls_of(config: &str) -> RpcTls {
     }
 }
 
-/// `None` if no deployment has been recorded, as after the chart of 0.1.4.
+/// `None` if no deployment has been recorded, as after a release without hooks.
 pub fn deployed_pods(file: &Path) -> Option<usize> {
     let hosts = fs::read_to_string(file).ok()?;
     Some(hosts.lines().filter(|line| !line.is_empty()).count())
@@ -142,10 +147,11 @@ mod tests {
             for pod in ["logd-0.toml", "logd-1.toml"] {
                 fs::write(dir.path().join(pod), &config).unwrap();
             }
-            assert_eq!(read(), (2, expected), "{config}");
+            fs::write(dir.path().join("replicas"), "1").unwrap();
+            assert_eq!(read(), (1, expected), "{config}");
         }
-        fs::write(dir.path().join("replicas"), "1").unwrap();
-        assert_eq!(read().0, 1);
+        fs::remove_file(dir.path().join("replicas")).unwrap();
+        assert!(RunningConfig::read(dir.path().to_str().unwrap()).is_err());
     }
 
     #[test]

@@ -51,7 +51,7 @@
   {{- $_ := set $sections.node "deployed_hosts_file" "/etc/logd/deployed/hosts" -}}
 {{- end -}}
 {{- /* Cluster DNS caches a pod's old address for 30 seconds. */ -}}
-{{- if not (or $values.stableAddresses (include "logd.isOldImage" $root)) -}}
+{{- if not $values.stableAddresses -}}
   {{- $_ := set $sections "balance" (dict "leader_return_delay_ms" 30000) -}}
 {{- end -}}
 {{- if $values.auth.firstUserSecretName -}}

@@ -18,19 +18,14 @@
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end -}}
 
-{{/* Not empty if the image is older than the hooks, and would refuse the settings that came with them. */}}
-{{- define "logd.isOldImage" -}}
-{{- if regexMatch "^v?0\\.1\\.[0-4]($|[^0-9])" (.Values.image.version | default .Values.image.tag | default "") }}true{{ end -}}
-{{- end -}}
-
 {{/* Not empty if the image's logctl cannot hold a terminating pod. */}}
 {{- define "logd.lacksPreStop" -}}
 {{- if regexMatch "^v?0\\.1\\.[0-5]($|[^0-9])" (.Values.image.version | default .Values.image.tag | default "") }}true{{ end -}}
 {{- end -}}
 
-{{/* Not empty if the hooks run. Values that `helm upgrade --reuse-values` takes from an earlier release lack their keys. */}}
+{{/* Not empty if the hooks run. */}}
 {{- define "logd.hasHooks" -}}
-{{- if and (dig "enabled" true (.Values.hooks | default dict)) (not (include "logd.isOldImage" .)) }}true{{ end -}}
+{{- if .Values.hooks.enabled }}true{{ end -}}
 {{- end -}}
 
 {{/* The ports of the optional services that listen beyond loopback, by name, as JSON. */}}

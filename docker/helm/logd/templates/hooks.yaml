@@ -26,7 +26,7 @@
 {{- $current := $statefulSet | dig "spec" "replicas" 0 | int }}
 {{- if and $current (or (lt $replicas $current) (not (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-deployed" $name)))) }}
 ---
-# A shrinking counts even if the rest of the upgrade fails, and the chart of 0.1.4 has left no record. `helm template` cannot see either.
+# A shrinking counts even if the rest of the upgrade fails, and a release without hooks has left no record. `helm template` cannot see either.
 {{ include "logd.deployed" (dict "root" . "replicas" (min $replicas $current) "events" "pre-upgrade") }}
 {{- end }}
 {{- if .Values.declaredResources.applyOnUpgrade }}
