@@ -21,8 +21,8 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 20)]
     idle: u64,
     /// Kill no broker: measure only creation and idle cost
-    #[arg(long = "idle-only", alias = "calm")]
-    calm: bool,
+    #[arg(long)]
+    idle_only: bool,
 }
 
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -76,7 +76,7 @@ async fn one(options: &Options, partitions: i32, target: &mut Target) -> Result<
         format!("{memory:.0}"),
     ];
     drop(asker);
-    if options.calm {
+    if options.idle_only {
         cells.extend(["-".to_owned(), "-".to_owned()]);
     } else {
         let mut processes = Processes::of(target)?;
