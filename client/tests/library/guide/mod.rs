@@ -6,6 +6,7 @@ mod consumer;
 mod producer;
 #[cfg(feature = "properties")]
 mod properties;
+mod release_0_1_5;
 
 #[test]
 fn the_manual_shows_the_programs_that_are_compiled() {
