@@ -4,6 +4,7 @@ pub mod login;
 pub mod tls;
 
 pub mod access;
+pub mod backoff;
 pub mod config;
 pub mod metrics;
 pub mod tasks;

@@ -2,6 +2,7 @@
 //!
 //! A task that returns is finished, whatever its policy: most return when the broker stops and their channels close.
 
+use crate::backoff::Backoff;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -68,14 +69,14 @@ impl SupervisedTask {
 #[derive(Debug)]
 pub struct PanicRestart {
     name: &'static str,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl PanicRestart {
     pub fn new(name: &'static str) -> Self {
         Self {
             name,
-            backoff: Duration::ZERO,
+            backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
         }
     }
 
@@ -85,16 +86,16 @@ impl PanicRestart {
         if AssertUnwindSafe(run).catch_unwind().await.is_ok() {
             return false;
         }
-        self.backoff = match started.elapsed() > BACKOFF_MAX {
-            true => BACKOFF_MIN,
-            false => (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX),
-        };
+        if started.elapsed() > BACKOFF_MAX {
+            self.backoff.reset();
+        }
+        let backoff = self.backoff.advance();
         error!(
             task = self.name,
-            backoff = ?self.backoff,
+            ?backoff,
             "a background task panicked, and is restarted"
         );
-        sleep(self.backoff).await;
+        sleep(backoff).await;
         true
     }
 }

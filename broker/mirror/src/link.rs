@@ -2,6 +2,7 @@
 
 use crate::error::MirrorError;
 use crate::source::{PartitionName, SourceLeader};
+use logd_base::backoff::Backoff;
 use logd_cluster::MirrorLoss;
 use logd_proto::Uuid;
 use logd_proto::rpc::mirror::{Finding, GroupStatus, PartitionStatus};
@@ -139,7 +140,8 @@ pub struct FetchProgress {
     pub first_offset: Option<i64>,
     /// The mirror has everything that the source had at this time.
     pub complete_ms: Option<i64>,
-    backoff: Duration,
+    /// `None` until a fetch fails.
+    backoff: Option<Backoff>,
     retry_at: Option<Instant>,
     observed: Option<Observation>,
     /// An observation that the mirror has not reached yet.
@@ -158,8 +160,10 @@ impl FetchProgress {
 
     pub fn on_failure(&mut self, error: MirrorError) {
         self.route = None;
-        self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
-        self.retry_at = Some(Instant::now() + self.backoff);
+        let backoff = self
+            .backoff
+            .get_or_insert(Backoff::new(BACKOFF_MIN, BACKOFF_MAX));
+        self.retry_at = Some(Instant::now() + backoff.advance());
         if !self.has_diverged() {
             self.error = Some(error);
         }
@@ -201,7 +205,7 @@ impl FetchProgress {
             (self.complete_ms, self.target) = (self.complete_ms.max(Some(reached.ms)), None);
         }
         if !self.has_diverged() {
-            (self.error, self.backoff) = (None, Duration::ZERO);
+            (self.error, self.backoff) = (None, None);
         }
     }
 

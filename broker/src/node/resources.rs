@@ -11,6 +11,7 @@ use crate::internal::{InternalCaller, InternalClients};
 use crate::login::scram_credentials;
 use crate::tasks::TaskSupervisor;
 use anyhow::Context as _;
+use logd_base::backoff::Backoff;
 use logd_client_core::Admin;
 use logd_client_core::error::AdminError;
 use logd_client_tools::resources::{self, Change, LoadError, Mode, Problem, Resources};
@@ -167,7 +168,7 @@ impl Applier {
     /// Gives up on a change that is refused for good: each further attempt would undo what operators have changed since.
     async fn run(&self) -> anyhow::Result<()> {
         self.until_formed().await;
-        let mut pause = RETRY_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         let mut refusals = Vec::new();
         while let Err(error) = Box::pin(self.attempt()).await {
             if is_final_refusal(&error) {
@@ -178,12 +179,11 @@ impl Applier {
                     return Err(error);
                 }
             }
-            match pause < RETRY_QUIET {
+            match backoff.peek() < RETRY_QUIET {
                 true => debug!("resources.file is not applied yet: {error:#}"),
                 false => warn!("resources.file is not applied yet: {error:#}"),
             }
-            sleep(pause).await;
-            pause = RETRY_MAX.min(pause * 2);
+            sleep(backoff.advance()).await;
         }
         Ok(())
     }

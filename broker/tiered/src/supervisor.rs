@@ -6,6 +6,7 @@ use crate::controller::{MetadataUploader, TopicPurger};
 use crate::error::{RemoteError, Result};
 use crate::remote_partition::log_key;
 use crate::{losses, restore, status};
+use logd_base::backoff::Backoff;
 use logd_cluster::LossCause;
 use logd_proto::Uuid;
 use logd_proto::rpc::backup::UploadMode;
@@ -50,7 +51,7 @@ pub async fn run(context: Arc<TieredContext>, local_objects: Option<LocalObjectL
                     Task {
                         context: context.clone(),
                         state,
-                        backoff: Duration::ZERO,
+                        backoff: Backoff::new(CHECK_INTERVAL, BACKOFF_MAX),
                     },
                     local_objects.clone(),
                 ))
@@ -109,7 +110,7 @@ fn wanted_tasks(context: &TieredContext) -> BTreeSet<TaskId> {
 struct Task {
     context: Arc<TieredContext>,
     state: Arc<TaskState>,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Task {
@@ -125,13 +126,11 @@ impl Task {
 
     /// Waits for the next round: longer after each failure, and not beyond an operator's request.
     async fn pause(&mut self, has_failed: bool) {
-        self.backoff = match has_failed {
-            true => (self.backoff * 2).clamp(CHECK_INTERVAL, BACKOFF_MAX),
-            false => Duration::ZERO,
-        };
-        let pause = self
-            .backoff
-            .max(self.context.registry.pause(CHECK_INTERVAL));
+        let mut pause = self.context.registry.pause(CHECK_INTERVAL);
+        match has_failed {
+            true => pause = pause.max(self.backoff.advance()),
+            false => self.backoff.reset(),
+        }
         _ = timeout(pause, self.state.wake.notified()).await;
     }
 

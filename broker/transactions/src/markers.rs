@@ -9,6 +9,7 @@ use crate::host::TransactionHost;
 use crate::metadata::{Name, TransactionState};
 use crate::shard::PendingMarkers;
 use futures_util::future::join_all;
+use logd_base::backoff::Backoff;
 use logd_coordinator::Lease;
 use logd_groups::OFFSETS_TOPIC;
 use logd_proto::Uuid;
@@ -48,7 +49,8 @@ impl MarkerWriter {
         for (topic, indexes) in &pending.metadata.partitions {
             remaining.extend(indexes.iter().map(|index| (topic.clone(), *index)));
         }
-        let (started, mut backoff) = (Instant::now(), BACKOFF_MIN);
+        let started = Instant::now();
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         let mut leader_changes = self.host.leader_changes();
         loop {
             leader_changes.mark_unchanged();
@@ -62,8 +64,7 @@ impl MarkerWriter {
             if remaining.is_empty() {
                 return;
             }
-            drop(timeout(backoff, leader_changes.changed()).await);
-            backoff = BACKOFF_MAX.min(backoff * 2);
+            drop(timeout(backoff.advance(), leader_changes.changed()).await);
         }
     }
 

@@ -22,6 +22,7 @@ use super::transport::{PeerChannel, ResponseStream};
 use super::{PeerAddress, PeerRequestHandler};
 use crate::raft::{CallError, DiskId, Lane};
 use futures_util::StreamExt;
+use logd_base::backoff::Backoff;
 use logd_base::tasks::PanicRestart;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::group_message::Kind;
@@ -200,11 +201,11 @@ impl LinkTask {
     }
 
     async fn keep_connected(&self) {
-        let mut pause = REDIAL_MIN;
+        let mut backoff = Backoff::new(REDIAL_MIN, REDIAL_MAX);
         loop {
             let error = match self.dial().await {
                 Ok(opened) => {
-                    pause = REDIAL_MIN;
+                    backoff.reset();
                     let connection = NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed);
                     let why = self.drive(connection, opened).await;
                     info!(
@@ -226,8 +227,7 @@ impl LinkTask {
             self.disconnect(&why);
             let is_joining = matches!(error, RpcError::NoCluster { .. });
             self.set_state(&PeerState::Dead { why }, is_joining);
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(REDIAL_MAX);
+            tokio::time::sleep(backoff.advance()).await;
         }
     }
 

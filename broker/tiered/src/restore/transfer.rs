@@ -8,6 +8,7 @@ use crate::error::{RemoteError, Result};
 use crate::format::{Catalog, Entry, ObjectBuilder};
 use crate::remote_partition::{DATA, DataObject, RemotePartition};
 use futures_util::{StreamExt, stream};
+use logd_base::backoff::Backoff;
 use logd_replication::partition::{Manifest, ObjectId, RestoredLog};
 use logd_storage::LogKey;
 use std::collections::HashSet;
@@ -92,7 +93,8 @@ impl<'a> Transfer<'a> {
     /// Repeats one step while the bucket fails, so that the steps before it are kept. The status shows the error meanwhile.
     pub async fn retry<T, F: Future<Output = Result<T>>>(&self, step: impl Fn() -> F) -> Result<T> {
         let mut result = Box::pin(step()).await;
-        let (deadline, mut backoff) = (Instant::now() + STALL_TIMEOUT, BACKOFF_MIN);
+        let deadline = Instant::now() + STALL_TIMEOUT;
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         while let Err(error) = &result
             && !error.is_data_loss()
             && Instant::now() < deadline
@@ -107,8 +109,7 @@ impl<'a> Transfer<'a> {
             {
                 tracing::warn!(%error, "a restore cannot use the bucket; retrying");
             }
-            sleep(backoff).await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
+            sleep(backoff.advance()).await;
             // The directory may have been unmounted.
             result = match self
                 .context

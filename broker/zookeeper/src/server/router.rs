@@ -6,6 +6,7 @@ use super::local::{ClientInput, LocalSender, LocalTree};
 use super::relay;
 use crate::tree::{ConnectionClosed, Leader, ResponseReceiver, TOPIC};
 use bytes::Bytes;
+use logd_base::backoff::Backoff;
 use logd_base::config::start::Acls;
 use logd_cluster::Cluster;
 use logd_proto::zookeeper::ConnectRequest;
@@ -231,7 +232,8 @@ impl Router {
         F: Future<Output = Result<T, String>>,
     {
         let mut abandoned = std::pin::pin!(abandoned);
-        let (deadline, mut backoff) = (Instant::now() + LEADER_TIMEOUT, RETRY_BACKOFF_MIN);
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let mut backoff = Backoff::new(RETRY_BACKOFF_MIN, RETRY_BACKOFF_MAX);
         loop {
             let leader = *self.leader.borrow();
             let error = if leader != Leader::Unknown {
@@ -250,14 +252,15 @@ impl Router {
             } else {
                 format!("{TOPIC} has no leader")
             };
-            if Instant::now() + backoff >= deadline {
+            let delay = backoff.advance();
+            if Instant::now() + delay >= deadline {
                 return Err(RouteError::Unavailable(error));
             }
             tokio::select! {
                 biased;
                 () = &mut abandoned => return Err(RouteError::Abandoned),
-                () = self.leader_changed(leader) => backoff = RETRY_BACKOFF_MIN,
-                () = sleep(backoff) => backoff = RETRY_BACKOFF_MAX.min(backoff * 2),
+                () = self.leader_changed(leader) => backoff.reset(),
+                () = sleep(delay) => {}
             }
         }
     }

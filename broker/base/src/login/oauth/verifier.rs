@@ -4,6 +4,7 @@ use super::fetch::{JwksSource, OAuthSetupError};
 use super::keys::{KeyError, KeySet};
 use super::ring_provider;
 use super::token::{TokenError, ValidToken, validate};
+use crate::backoff::Backoff;
 use crate::config::start::OAuthConfig;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
@@ -124,20 +125,17 @@ impl JwksRefresher {
     /// Never returns.
     pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let mut retry_delay = RELOAD_PAUSE;
+            let mut backoff = Backoff::new(RELOAD_PAUSE * 2, RETRY_DELAY_MAX);
             loop {
                 self.state.send_modify(|state| state.started += 1);
                 let loaded = self.source.load().await;
                 self.log(&loaded);
                 let delay = match loaded {
                     Ok(_) => {
-                        retry_delay = RELOAD_PAUSE;
+                        backoff.reset();
                         self.interval
                     }
-                    Err(_) => {
-                        retry_delay = RETRY_DELAY_MAX.min(retry_delay * 2);
-                        retry_delay.min(self.interval)
-                    }
+                    Err(_) => backoff.advance().min(self.interval),
                 };
                 self.state.send_modify(|state| {
                     state.finished += 1;

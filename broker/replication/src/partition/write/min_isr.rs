@@ -7,6 +7,7 @@
 use super::LogWriter;
 use crate::partition::append_error::AppendError;
 use crate::raft::Members;
+use logd_base::backoff::Backoff;
 use logd_storage::Log;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -77,7 +78,7 @@ impl LogWriter {
         let Some(index) = index_to_replicate(&self.replica.log, base_offset) else {
             return Ok(());
         };
-        let mut pause = POLL_INTERVAL_MIN;
+        let mut backoff = Backoff::new(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
         loop {
             let Some(wanted) = self.min_isr() else {
                 return Ok(());
@@ -94,8 +95,7 @@ impl LogWriter {
             if (there as i64) < wanted {
                 return Err(AppendError::WrittenByTooFew { wanted, there });
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(POLL_INTERVAL_MAX);
+            tokio::time::sleep(backoff.advance()).await;
         }
     }
 }
