@@ -5,6 +5,7 @@ pub mod tls;
 
 pub mod access;
 pub mod backoff;
+pub mod blocking;
 pub mod config;
 pub mod metrics;
 pub mod tasks;

@@ -12,13 +12,13 @@ use super::metadata::level::FeatureLevel;
 use super::replicas::stale_disk::StaleDiskCheck;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use logd_base::blocking::run_blocking;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::{
     self as rpc, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
 };
 use logd_replication::peers::{AddressBook, PeerRequestHandler, check_compatibility, disk_id};
 use logd_replication::raft::DiskId;
-use logd_replication::raft::off_the_loop;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -272,7 +272,7 @@ impl PeerRequestHandler for PeerRequestRouter {
                 });
             };
             // A panic there is a bug; the peer is answered all the same.
-            let _ = off_the_loop(compare).await;
+            let _ = run_blocking(compare).await;
         })
     }
 

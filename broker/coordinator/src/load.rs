@@ -7,9 +7,9 @@ use crate::log::{Lease, ReadError, StateLog};
 use crate::shard::{LogPosition, LogRecord, Shard};
 use crate::spec::{ServiceSpec, StandbyPolicy};
 use bytes::Bytes;
+use logd_base::blocking::run_blocking;
 use logd_proto::record_batch::{BatchHeader, Marker, Records, verify_checksum};
 use logd_replication::partition::ReplayCursor;
-use logd_replication::raft::off_the_loop;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::yield_now;
@@ -86,7 +86,7 @@ impl<S: Shard> ShardSlot<S> {
         self.cursor.clear();
         // Freeing a state that is large enough for a standby would stall a runtime thread.
         if let (Some(shard), StandbyPolicy::Warm) = (self.shard.take(), self.spec.standby) {
-            tokio::spawn(off_the_loop(move || drop(shard)));
+            tokio::spawn(run_blocking(move || drop(shard)));
         }
     }
 }

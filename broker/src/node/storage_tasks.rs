@@ -6,8 +6,9 @@ use super::{producer_expiration, storage_monitor};
 use crate::cluster::{Cluster, FeatureLevel};
 use crate::config::start::StorageConfig;
 use crate::partition::{CompactionSettings, keep_compacted, keep_retention, keep_scrubbed};
-use crate::raft::{off_the_loop, random_id};
+use crate::raft::random_id;
 use crate::tasks::TaskSupervisor;
+use logd_base::blocking::run_blocking;
 use logd_storage::Disk;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -82,7 +83,7 @@ async fn write_once(cluster: Arc<Cluster>, disk: Disk) {
     if allowed.await.is_err() {
         return;
     }
-    match off_the_loop(move || disk.write_once()).await {
+    match run_blocking(move || disk.write_once()).await {
         Ok(Ok(())) => info!("large writes go straight to their segments while the disk is busy"),
         Ok(Err(error)) => warn!(%error, "the WAL bypass is disabled until the next start"),
         Err(error) => warn!(%error, "the WAL bypass is disabled until the next start"),

@@ -10,8 +10,8 @@ use crate::metadata::level::FeatureLevel;
 use crate::metadata::state::ClusterState;
 use crate::reassignment::rebalance::spread_successors;
 use futures_util::future::BoxFuture;
+use logd_base::blocking::run_blocking;
 use logd_proto::Uuid;
-use logd_replication::raft::off_the_loop;
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl LoadBalancer {
             max_moves,
         };
         let planned_from = state.clone();
-        let plan = off_the_loop(move || {
+        let plan = run_blocking(move || {
             let _planning = planning;
             let mut plan = planner::plan(&model, limits);
             plan.moves = spread_successors(&planned_from, plan.moves);

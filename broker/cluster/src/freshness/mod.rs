@@ -13,11 +13,12 @@ use crate::metadata_client::MetadataClient;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture};
 use lag::{CHECK_INTERVAL, MetadataLag, Verdict};
+use logd_base::blocking::run_blocking;
 use logd_base::metrics;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::{MetadataFetchRequest, MetadataFetchResponse};
 use logd_replication::peers::Peers;
-use logd_replication::raft::{DiskId, off_the_loop};
+use logd_replication::raft::DiskId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -137,7 +138,7 @@ impl MetadataFreshness {
             return;
         };
         let was_fetched = self.is_fetched();
-        let published = off_the_loop(move || publisher.publish_fetched(&state, index)).await;
+        let published = run_blocking(move || publisher.publish_fetched(&state, index)).await;
         match published.flatten() {
             Ok(true) => {
                 self.fetched.store(index, Ordering::Relaxed);
@@ -158,7 +159,7 @@ impl MetadataFreshness {
         let state = self.metadata.view();
         Box::pin(async move {
             let index = state.applied;
-            match off_the_loop(move || state.encode()).await {
+            match run_blocking(move || state.encode()).await {
                 Ok(Ok(state)) if state.len() <= STATE_BYTES_MAX => {
                     let state = state.into();
                     Body::MetadataFetchResponse(MetadataFetchResponse { index, state })

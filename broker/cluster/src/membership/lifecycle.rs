@@ -6,10 +6,11 @@ use crate::leaders::table::LeaderTable;
 use crate::metadata::command::Duty;
 use crate::metadata_client::MetadataClient;
 use futures_util::future::join_all;
+use logd_base::blocking::run_blocking;
 use logd_base::watch;
 use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{FailureDetector, Peers};
-use logd_replication::raft::{DiskId, off_the_loop};
+use logd_replication::raft::DiskId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +61,7 @@ impl BrokerLifecycle {
             };
             if written.as_ref() != Some(&membership) {
                 let (to, new) = (self.data_dir.clone(), membership.clone());
-                match off_the_loop(move || new.write(&to)).await {
+                match run_blocking(move || new.write(&to)).await {
                     Ok(Ok(())) => written = Some(membership),
                     Ok(Err(error)) => {
                         warn!(%error, "cannot update cluster.json; keeping the previous version")

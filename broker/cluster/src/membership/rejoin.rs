@@ -17,8 +17,8 @@ use crate::lineage::Lineage;
 use crate::metadata::command::Refusal;
 use crate::metadata::machine::{METADATA_LOG, Outgrown};
 use crate::replicas::heal;
+use logd_base::blocking::run_blocking;
 use logd_proto::collect::CollectBTree;
-use logd_replication::raft::off_the_loop;
 use std::collections::BTreeSet;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -161,7 +161,7 @@ async fn discard_metadata(
     membership: &mut MembershipFile,
 ) -> Result<(), ClusterStartError> {
     let disk = context.disk.clone();
-    let deleted = off_the_loop(move || disk.delete_log(METADATA_LOG)).await;
+    let deleted = run_blocking(move || disk.delete_log(METADATA_LOG)).await;
     let deleted = deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
     deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
     heal::forget(&context.data_dir, METADATA_LOG).map_err(ClusterStartError::DataDir)?;

@@ -10,7 +10,7 @@
 use super::context::BrokerContext;
 use crate::data_dir::DataDir;
 use crate::metadata::command::Refusal;
-use logd_replication::raft::off_the_loop;
+use logd_base::blocking::run_blocking;
 use logd_storage::Disk;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -66,7 +66,7 @@ impl StaleCopy {
         let (data_dir, this) = (data_dir.clone(), self.clone());
         let write =
             move || data_dir.replace(&data_dir.root.join(FILE), &serde_json::to_vec(&this)?);
-        if let Ok(Err(error)) = off_the_loop(write).await {
+        if let Ok(Err(error)) = run_blocking(write).await {
             warn!(%error, "cannot write {FILE}; the next start asks the cluster again");
         }
     }
@@ -99,7 +99,7 @@ pub(super) async fn publish_start(context: &BrokerContext) -> io::Result<()> {
             std::future::pending::<()>().await;
         }
         let disk = context.disk.clone();
-        match off_the_loop(move || disk.publish_start(start)).await? {
+        match run_blocking(move || disk.publish_start(start)).await? {
             Ok(()) => context.identity.set_published_start(start),
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                 let why = "free space in the data directory".to_owned();

@@ -10,13 +10,13 @@ use crate::metadata::level::FeatureLevel;
 use crate::metadata_client::MetadataClient;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use logd_base::blocking::run_blocking;
 use logd_base::config::live::DynamicConfig;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::peer::{PartitionLoadRequest, PartitionLoadResponse, ReplicaLoad};
 use logd_replication::partition::Registry;
 use logd_replication::peers::Peers;
-use logd_replication::raft::off_the_loop;
 use logd_storage::Disk;
 use std::collections::BTreeMap;
 use std::io;
@@ -50,7 +50,7 @@ impl ReassignmentPlanner {
     ) -> io::Result<T> {
         let planning = self.planning.clone().lock_owned().await;
         let input = self.measure().await;
-        off_the_loop(move || {
+        run_blocking(move || {
             let _planning = planning;
             plan(&input)
         })

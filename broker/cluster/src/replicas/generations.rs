@@ -26,9 +26,10 @@ use super::notes;
 use crate::data_dir::DataDir;
 use crate::leaders::table::Claim;
 use crate::metadata::command::Recovery;
+use logd_base::blocking::run_blocking_future;
 use logd_base::metrics;
 use logd_replication::partition::{RemoteStorage, promote_survivor};
-use logd_replication::raft::{DiskId, off_the_loop_in_steps};
+use logd_replication::raft::DiskId;
 use logd_storage::{Disk, Log, LogKey, LogOptions};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -207,7 +208,8 @@ pub(super) async fn bring(
     bucket: Option<&dyn RemoteStorage>,
 ) -> Result<Option<Ready>, String> {
     let (dir, on) = (data_dir.clone(), disk.clone());
-    let prepared = off_the_loop(async move { prepare(&dir, &on, options, &replica).await }).await?;
+    let prepared =
+        run_step_blocking(async move { prepare(&dir, &on, options, &replica).await }).await?;
     let (log, term) = match prepared {
         Prepared::Ready(ready) => return Ok(Some(ready)),
         Prepared::Nothing => return Ok(None),
@@ -232,7 +234,7 @@ pub(super) async fn bring(
         begins: term,
     };
     let bounds = log.bounds();
-    off_the_loop(async move {
+    run_step_blocking(async move {
         // Entries that the survivor had lost before are lost for good, so it need not reach its old
         // floor.
         heal::forget(&data_dir, replica.key).map_err(said)?;
@@ -255,10 +257,10 @@ pub(super) async fn bring(
     Ok(Some(Ready { log, floor, era }))
 }
 
-async fn off_the_loop<T: Send + 'static>(
+async fn run_step_blocking<T: Send + 'static>(
     work: impl Future<Output = Result<T, String>> + Send + 'static,
 ) -> Result<T, String> {
-    let done = off_the_loop_in_steps(work).await;
+    let done = run_blocking_future(work).await;
     done.unwrap_or_else(|e| Err(e.to_string()))
 }
 

@@ -28,13 +28,13 @@ use crate::metadata::mirror_state::MirrorState;
 use crate::metadata::state::{ClusterState, Topic};
 use crate::metadata_client::MetadataClient;
 use futures_util::future::BoxFuture;
+use logd_base::blocking::run_blocking;
 use logd_base::config::live::DynamicConfig;
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 use logd_replication::partition::{Partition, PartitionSpec, Registry, RemoteStorage};
 use logd_replication::peers::FailureDetector;
-use logd_replication::raft::off_the_loop;
 use logd_replication::raft::{DiskId, Outlook};
 use logd_storage::{Disk, LogKey};
 use std::collections::{BTreeMap, BTreeSet};
@@ -506,7 +506,7 @@ impl ReplicaReconciler {
             }
             disk.delete_log(key).map_err(|e| e.to_string())
         };
-        match off_the_loop(deleting).await {
+        match run_blocking(deleting).await {
             Ok(Ok(())) => {
                 debug!(topic_id = %TopicId(topic), partition = index, ?why, "replica moved to the trash");
                 true
@@ -540,7 +540,7 @@ impl ReplicaReconciler {
             self.data_dir.clone(),
             ids.iter().map(|id| id.0.to_bytes()).collect(),
         );
-        let forgotten = off_the_loop(move || {
+        let forgotten = run_blocking(move || {
             heal::forget_topics(&data_dir, &topics)?;
             generations::forget_topics(&data_dir, &topics)
         });

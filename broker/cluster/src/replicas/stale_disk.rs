@@ -13,11 +13,12 @@ use crate::data_dir::DataDir;
 use crate::metadata::machine::METADATA_TOPIC;
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
+use logd_base::blocking::run_blocking;
 use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer as rpc;
 use logd_replication::peers::{FailureDetector, PeerState, PeerStates};
-use logd_replication::raft::{DiskId, off_the_loop};
+use logd_replication::raft::DiskId;
 use logd_storage::{Disk, LogKey};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -142,7 +143,7 @@ impl StaleDiskCheck {
 
     async fn remove_orphaned_markers(&self, metadata: &MetadataClient) -> io::Result<()> {
         let data_dir = self.data_dir.clone();
-        let mut topics = off_the_loop(move || heal::topics(&data_dir)).await??;
+        let mut topics = run_blocking(move || heal::topics(&data_dir)).await??;
         self.retain_orphans(&mut topics, &metadata.view());
         if topics.is_empty() {
             return Ok(());
@@ -151,7 +152,7 @@ impl StaleDiskCheck {
         metadata.read_barrier().await.map_err(io::Error::other)?;
         self.retain_orphans(&mut topics, &metadata.view());
         let data_dir = self.data_dir.clone();
-        off_the_loop(move || heal::forget_topics(&data_dir, &topics)).await?
+        run_blocking(move || heal::forget_topics(&data_dir, &topics)).await?
     }
 
     /// Keeps the topics that are not in `state` and have no log on this disk.

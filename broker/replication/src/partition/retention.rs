@@ -9,7 +9,8 @@ use super::blockage::{Blockage, BlockageCause, StorageTask};
 use super::replica::LocalReplica;
 use super::state::Clock;
 use super::{Partition, Registry};
-use crate::raft::{ProposeError, off_the_loop};
+use crate::raft::ProposeError;
+use logd_base::blocking::run_blocking;
 use logd_storage::SegmentInfo;
 use logd_storage::retention::expired;
 use std::sync::Arc;
@@ -79,7 +80,7 @@ impl Partition {
     pub async fn retain(&self, now_ms: i64) -> Result<(), ProposeError> {
         let (log, at) = (self.replica.log.clone(), Instant::now().into_std());
         // Followers look at ages too: the next leader needs them.
-        if let Err(error) = off_the_loop(move || log.look_at_ages(now_ms, at)).await {
+        if let Err(error) = run_blocking(move || log.look_at_ages(now_ms, at)).await {
             warn!(topic = self.replica.topic, partition = self.replica.index, %error, "records without a time do not expire yet");
         }
         // A mirror follows its source's log start: its own segments differ, and its settings may be stale.

@@ -5,7 +5,7 @@
 //! the repair of the replica. Not here: that repair.
 
 use super::{Partition, Registry};
-use crate::raft::off_the_loop;
+use logd_base::blocking::run_blocking;
 use logd_storage::{BaseSegment, ReadError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ async fn scrub(partition: &Arc<Partition>, rate: &mut watch::Receiver<u64>) {
         let mut from = Some(0);
         while let Some(row) = from {
             let reading = segment.clone();
-            let read = off_the_loop(move || read_below(&reading, row)).await;
+            let read = run_blocking(move || read_below(&reading, row)).await;
             let Ok(read) = read else { return };
             match read {
                 Ok((after, bytes)) => {
@@ -55,7 +55,7 @@ async fn scrub(partition: &Arc<Partition>, rate: &mut watch::Receiver<u64>) {
     let mut next = partition.replica.log.bounds().first_index;
     loop {
         let reading = partition.clone();
-        let read = off_the_loop(move || read_piece(&reading, next)).await;
+        let read = run_blocking(move || read_piece(&reading, next)).await;
         let (after, bytes) = match read {
             Ok(Ok(Some(piece))) => piece,
             Ok(Err(error)) => return tell(partition, &error),

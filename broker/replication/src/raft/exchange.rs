@@ -19,12 +19,13 @@ use super::handle::RaftHandle;
 use super::parcels::Parcels;
 use super::progress::ReplicationProgress;
 use super::role::RoleCell;
-use super::runtime::{Scheduler, off_the_loop};
+use super::runtime::Scheduler;
 use super::snapshot_install::install_snapshot;
 use super::types::{DiskId, Timers};
 use super::vote::vote_ignoring_lease;
 use super::wire::{self, id_of};
 use futures_util::future::BoxFuture;
+use logd_base::blocking::run_blocking;
 use logd_proto::rpc::peer::append_response::Outcome;
 use logd_proto::rpc::peer::credit_response::Status;
 use logd_proto::rpc::peer::group_message::Kind;
@@ -504,7 +505,7 @@ impl GroupEndpoint {
             Kind::Offer(offer) => Kind::Wanted(inbox.receive_offer(offer).await?),
             Kind::Piece(piece) => Kind::Wanted(inbox.receive(piece).await?),
             Kind::Snapshot(request) => {
-                let checked = off_the_loop(move || {
+                let checked = run_blocking(move || {
                     let files = check_files(&inbox, &request);
                     files.map(|()| (inbox, request))
                 });

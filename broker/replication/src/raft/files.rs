@@ -8,12 +8,12 @@
 //! Not here: the files themselves (storage), and when a snapshot is sent (openraft).
 
 use super::catch_up::{CatchUpSender, CreditOutcome, PacingError, UNLIMITED_CREDIT};
-use super::runtime::off_the_loop;
 use super::types::CallError;
 use super::wire::entry_id_in;
 use crate::metrics;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
+use logd_base::blocking::run_blocking;
 use logd_proto::rpc::peer::group_message::Kind;
 use logd_proto::rpc::peer::{self as rpc};
 use logd_storage::{EntryId, FilesError, Incoming, Log, Part, ReadError, Want};
@@ -72,7 +72,7 @@ pub(super) async fn send<'a>(
     call: impl Fn(Kind) -> BoxFuture<'a, Result<Kind, CallError>>,
     mut sender: CatchUpSender<'_>,
 ) -> Result<bool, SendError> {
-    let looked = off_the_loop(move || log.outgoing(upto, next_offset)).await?;
+    let looked = run_blocking(move || log.outgoing(upto, next_offset)).await?;
     let Some(outgoing) = looked?.map(Arc::new) else {
         return Ok(false);
     };
@@ -109,7 +109,7 @@ pub(super) async fn send<'a>(
             return Ok(true);
         };
         let files = outgoing.clone();
-        let mut bytes = off_the_loop(move || files.piece(want, PIECE_BYTES)).await??;
+        let mut bytes = run_blocking(move || files.piece(want, PIECE_BYTES)).await??;
         let length = bytes.len() as u64;
         sender.throttle(length).await?;
         let CreditOutcome::Granted(credit) =
@@ -217,7 +217,7 @@ impl Inbox {
     ) -> Result<rpc::FilesWanted, String> {
         // A task that has used up its budget would yield before it has a place in the queue.
         let _writing = tokio::task::coop::unconstrained(self.writing.clone().lock_owned()).await;
-        let result = off_the_loop(move || job(&self)).await;
+        let result = run_blocking(move || job(&self)).await;
         result.map_err(|error| error.to_string())?
     }
 

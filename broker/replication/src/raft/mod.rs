@@ -76,9 +76,7 @@ pub use proposal::{Pending, ProposeError, Refusal};
 pub use replay::{replay_contents, replay_local};
 pub use role::{OnRole, Role};
 pub(crate) use runtime::ReadThreads;
-pub use runtime::{
-    blocking_threads_max, off_the_loop, off_the_loop_in_steps, random_id, seed_randomness,
-};
+pub use runtime::{blocking_threads_max, random_id, seed_randomness};
 pub use single_copy::Fence;
 pub use state_machine::{Apply, Committed};
 pub use sync_state::{CAUGHT_UP_WITHIN, SyncState};

@@ -13,6 +13,7 @@ mod watch;
 
 pub(super) use scheduler::Scheduler;
 
+use logd_base::blocking::{run_blocking, run_inline_on_this_thread};
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 use rand::SeedableRng;
@@ -30,6 +31,7 @@ thread_local! {
 /// From now on, what openraft draws on this thread follows from the seed and the order of the draws.
 pub fn seed_randomness(seed: u64) {
     SEED.set(Some(seed));
+    run_inline_on_this_thread();
 }
 
 /// The bytes of a new ID. In a simulation they follow from the seed.
@@ -40,22 +42,6 @@ pub fn random_id() -> [u8; 16] {
     let mut bytes = [0; 16];
     rand::Rng::fill_bytes(&mut Runtime::thread_rng(), &mut bytes);
     bytes
-}
-
-/// Runs work that may block on a thread where it may. In a simulation it runs at once: no seed
-/// decides when another thread is done.
-///
-/// # Errors
-/// If the work panicked, or the runtime is being shut down.
-pub async fn off_the_loop<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> std::io::Result<T> {
-    if SEED.get().is_some() {
-        return Ok(work());
-    }
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(std::io::Error::other)
 }
 
 /// A share of the blocking threads for one kind of reads, so that a slow disk does not take them all from other
@@ -70,7 +56,7 @@ impl ReadThreads {
         Self(LazyLock::new(|| Semaphore::new(Self::PER_CORE * cores())))
     }
 
-    /// As [`off_the_loop`], once a thread of this share is free.
+    /// As [`run_blocking`], once a thread of this share is free.
     pub async fn run<T: Send + 'static>(
         &'static self,
         read: impl FnOnce() -> T + Send + 'static,
@@ -79,7 +65,7 @@ impl ReadThreads {
             return Ok(read());
         }
         let permit = self.0.acquire().await;
-        off_the_loop(move || {
+        run_blocking(move || {
             let _permit = permit;
             read()
         })
@@ -96,32 +82,6 @@ fn cores() -> usize {
     std::thread::available_parallelism()
         .map_or(0, usize::from)
         .max(2)
-}
-
-/// Runs work that blocks, and waits in between, on a thread that may block. Whoever drops this stops the work
-/// at its next wait. In a simulation it is a task like any other, whose waits are simulated time.
-///
-/// # Errors
-/// If the work panicked, or the runtime is being shut down.
-pub async fn off_the_loop_in_steps<T: Send + 'static>(
-    work: impl Future<Output = T> + Send + 'static,
-) -> std::io::Result<T> {
-    if SEED.get().is_some() {
-        return Ok(work.await);
-    }
-    let (wanted, unwanted) = tokio::sync::oneshot::channel::<()>();
-    let runtime = tokio::runtime::Handle::current();
-    let stoppable = async {
-        tokio::select! {
-            biased;
-            _ = unwanted => None,
-            done = work => Some(done),
-        }
-    };
-    let done = tokio::task::spawn_blocking(move || runtime.block_on(stoppable)).await;
-    drop(wanted);
-    let done = done.map_err(std::io::Error::other)?;
-    done.ok_or_else(|| std::io::Error::other("nobody wants it any more"))
 }
 
 /// See the module.
@@ -243,7 +203,7 @@ mod tests {
     async fn work_that_nobody_waits_for_any_more_stops_at_its_next_wait() {
         let (alive, gone) = tokio::sync::oneshot::channel::<()>();
         let (tell, began) = tokio::sync::oneshot::channel();
-        let work = off_the_loop_in_steps(async move {
+        let work = run_blocking_future(async move {
             let _alive = alive;
             tell.send(std::thread::current().id()).unwrap();
             std::future::pending::<()>().await;
@@ -253,7 +213,7 @@ mod tests {
         assert_ne!(thread, std::thread::current().id(), "it may block there");
         waiting.abort();
         assert!(gone.await.is_err(), "what it held is dropped");
-        let whole = off_the_loop_in_steps(async { 7 }).await;
+        let whole = run_blocking_future(async { 7 }).await;
         assert_eq!(whole.unwrap(), 7);
     }
 

@@ -1,7 +1,7 @@
 //! Gives a restore's disk work a deadline. The work cannot be cancelled, so none begins until it has ended.
 
 use crate::error::{RemoteError, Result};
-use logd_replication::raft::off_the_loop;
+use logd_base::blocking::run_blocking;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -39,7 +39,7 @@ impl DiskWork {
         &self,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.run(async { off_the_loop(work).await.map_err(RemoteError::failed)? })
+        self.run(async { run_blocking(work).await.map_err(RemoteError::failed)? })
             .await
     }
 }

@@ -7,8 +7,8 @@
 use super::run::{RunError, swap_durably};
 use super::{LogCleaner, Pace, WaitFor};
 use crate::partition::blockage::{Blockage, BlockageCause, StorageTask};
-use crate::raft::{off_the_loop, off_the_loop_in_steps};
 use futures_util::future::BoxFuture;
+use logd_base::blocking::{run_blocking, run_blocking_future};
 use logd_storage::{BaseSegment, Kind, ReadError, RewriteError, Row, SegmentInfo};
 use std::ops::Range;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ impl LogCleaner {
     ) -> BoxFuture<'_, Result<GarbageSurvey, GarbageError>> {
         Box::pin(async move {
             let cleaner = self.clone();
-            let survey = off_the_loop(move || cleaner.survey(&is_garbage)).await;
+            let survey = run_blocking(move || cleaner.survey(&is_garbage)).await;
             let survey = survey.map_err(|_| RunError::Stopped)?;
             Ok(survey.map_err(RunError::Read)?)
         })
@@ -130,7 +130,7 @@ impl LogCleaner {
                 }
                 Ok::<(), RunError>(())
             };
-            let outcome = off_the_loop_in_steps(work).await;
+            let outcome = run_blocking_future(work).await;
             Ok(outcome.unwrap_or(Err(RunError::Stopped))?)
         })
     }

@@ -30,9 +30,9 @@ use super::replica::LocalReplica;
 use super::state::Clock;
 use super::{Partition, Registry};
 use crate::metrics;
-use crate::raft::off_the_loop_in_steps;
 use futures_util::future::BoxFuture;
 use keys::KeyHasher;
+use logd_base::blocking::run_blocking_future;
 use logd_proto::Uuid;
 use logd_storage::{ReadError, RewriteError};
 use plan::Dirt;
@@ -203,7 +203,7 @@ async fn compact(
             .compact(dirt, begun_with, now_ms, &wanted)
             .await
     };
-    let outcome = off_the_loop_in_steps(work).await;
+    let outcome = run_blocking_future(work).await;
     // A panic has been logged already.
     outcome.unwrap_or(Err(RunError::Stopped))
 }

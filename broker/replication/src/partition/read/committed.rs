@@ -12,8 +12,8 @@ use super::outcomes::{
     AbortedRanges, KnownOutcomes, StableBatches, StoredMarker, TransactionalBatch, cut, parts,
 };
 use super::{LogReader, ReadError};
-use crate::raft::off_the_loop;
 use bytes::Bytes;
+use logd_base::blocking::run_blocking;
 use logd_proto::fetch::AbortedTransaction;
 use logd_proto::record_batch::Marker;
 use logd_storage::Row;
@@ -214,7 +214,7 @@ impl LogReader {
         most: usize,
     ) -> Result<MarkerScan, ReadError> {
         let log = self.replica.log.clone();
-        let rows = off_the_loop(move || log.rows(offsets.start, offsets.end, most));
+        let rows = run_blocking(move || log.rows(offsets.start, offsets.end, most));
         let rows = rows.await.map_err(|_| ReadError::Interrupted)??;
         let to = match rows.last() {
             Some(last) if rows.len() == most => last.end_offset(),
