@@ -8,6 +8,7 @@ pub mod node;
 
 mod admin;
 mod internal;
+mod lag;
 mod operator;
 
 pub use logd_base::{access, config, login, metrics, tasks, tls};

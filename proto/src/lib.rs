@@ -1,6 +1,6 @@
 //! Kafka's, ZooKeeper's and logd's wire formats: bytes to values and back.
 //!
-//! [`rpc`] has the gRPC messages and stubs. All other items are those of
+//! [`rpc`] has the gRPC messages and stubs, and [`completeness`] the rules that read some of them. All other items are those of
 //! `logd-codec`, a separate crate so that `logd-client` needs no gRPC stack.
 
 #![cfg_attr(
@@ -12,6 +12,7 @@
     )
 )]
 
+pub mod completeness;
 pub mod rpc;
 
 pub use logd_codec::*;

@@ -4,8 +4,8 @@ use crate::context::MirrorContext;
 use crate::link::Link;
 use logd_cluster::{MirrorCommand, MirrorLoss, MirrorState, TopicId};
 use logd_proto::Uuid;
+use logd_proto::completeness::mirror::{ObstacleKind, describe_missed};
 use logd_proto::rpc::mirror::{Finding, FindingCause};
-use logd_proto::rpc::mirror_completeness::{ObstacleKind, describe_missed};
 use tonic::Status;
 
 const COMPACTED: &str = "the source compacted records before they were copied";

@@ -7,7 +7,7 @@ use crate::losses::TopicLosses;
 use crate::{fetch, keys, status, sync};
 use logd_base::metrics::{MirrorSample, record_mirror_obstacles, record_mirror_sample};
 use logd_cluster::{ClusterState, MirrorLoss, MirrorState};
-use logd_proto::rpc::mirror_completeness::ObstacleKind;
+use logd_proto::completeness::mirror::ObstacleKind;
 use logd_replication::partition::Partition;
 use logd_service::now_ms;
 use parking_lot::Mutex;

@@ -1,11 +1,11 @@
 //! The broker's background tasks, which run until it stops. `join` starts the replica reconciler and leader failover.
 
 use super::coordinators::Coordinators;
-use super::high_watermarks::HighWatermarkCollector;
 use super::member::Member;
-use super::record_timestamps::TimestampCollector;
 use crate::cluster::{ClaimQueue, Cluster};
 use crate::consumer_groups::{self, Committed, Coordinator};
+use crate::lag::HighWatermarkCollector;
+use crate::lag::TimestampCollector;
 use crate::tasks::TaskSupervisor;
 use crate::transactions::TransactionCoordinator;
 use logd_share::ShareGroups;

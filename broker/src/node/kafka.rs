@@ -4,13 +4,13 @@ use super::certificate_check::advertised_name_warning;
 use super::certificates::PortCertificates;
 use super::coordinators::Coordinators;
 use super::dynamic_config::fetch_session_limits;
-use super::high_watermarks::HighWatermarkCollector;
 use super::member::Member;
 use crate::config::address::join_host_port;
 use crate::config::live::FIXED;
 use crate::config::start::Config;
 use crate::config::topic::{ConfigEntry, Kind, Layer, Source};
 use crate::consumer_groups::HighWatermarkSource;
+use crate::lag::HighWatermarkCollector;
 use logd_kafka::api::{
     AbandonedRequests, FetchSessions, HighWatermarkLookup, Identity, Repacking, Services,
 };

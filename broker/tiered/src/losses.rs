@@ -4,8 +4,8 @@ use crate::context::TieredContext;
 use crate::error::Result;
 use logd_cluster::{ClusterState, LossCause, RemoteCommand, RemoteLoss, TopicId};
 use logd_proto::Uuid;
+use logd_proto::completeness::backup::DATA_LOSS;
 use logd_proto::rpc::backup::{ErrorKind, StatusError};
-use logd_proto::rpc::backup_completeness::DATA_LOSS;
 use logd_storage::LogKey;
 use std::ops::Range;
 

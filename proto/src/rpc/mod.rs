@@ -3,10 +3,8 @@
 //! A field's number is never reused, and [`PROTOCOL_VERSION`] rises if an older broker would misread a message. The broker's crates
 //! own the connections and implement the calls.
 
-pub mod backup_completeness;
 mod display;
 pub mod exchange;
-pub mod mirror_completeness;
 
 /// The version of the broker-to-broker protocol this build speaks. 2 knows that the metadata group may have been
 /// recovered by force.

@@ -6,8 +6,8 @@ use axum::Router;
 use axum::response::Response;
 use axum::routing::get;
 use http::StatusCode;
+use logd_proto::completeness::mirror::{link_obstacles, worst_obstacles};
 use logd_proto::rpc::mirror::{GroupStatus, LinkStatus, TopicState, TopicStatus};
-use logd_proto::rpc::mirror_completeness::{link_obstacles, worst_obstacles};
 use minijinja::Value;
 use serde::Serialize;
 

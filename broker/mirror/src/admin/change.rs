@@ -7,10 +7,10 @@ use crate::status::link_status;
 use crate::sync::local_positions;
 use logd_base::text::plural;
 use logd_cluster::{MirrorCommand, MirrorState, TopicId};
+use logd_proto::completeness::mirror::{Obstacle, ObstacleKind, link_obstacles};
 use logd_proto::rpc::mirror::{
     Action, ChangeRequest, ChangeResponse, LinkStatus, TopicState, TopicStatus,
 };
-use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, link_obstacles};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Status;

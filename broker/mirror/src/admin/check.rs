@@ -14,9 +14,9 @@ use crate::sync::{TopicSync, finding, is_share_group};
 use logd_base::config::topic::TopicConfig;
 use logd_client_core::{Admin, OffsetAt};
 use logd_cluster::{Coverage, LinkOptions, StoredKind};
+use logd_proto::completeness::mirror::{ObstacleKind, link_obstacles};
 use logd_proto::record_batch::batches;
 use logd_proto::rpc::mirror::{CheckResponse, Finding};
-use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
 

@@ -12,10 +12,8 @@ use crate::sync::{
 use futures_util::future::join_all;
 use logd_cluster::MirrorState;
 use logd_proto::collect::CollectBTree;
+use logd_proto::completeness::mirror::{Obstacle, ObstacleKind, link_obstacles, topic_obstacles};
 use logd_proto::rpc::mirror::{FindingCause, LinkStatus, PartitionStatus, TopicState, TopicStatus};
-use logd_proto::rpc::mirror_completeness::{
-    Obstacle, ObstacleKind, link_obstacles, topic_obstacles,
-};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -5,8 +5,8 @@ use crate::source::{Source, SourceTopic, SourceTopics};
 use logd_client_core::OffsetAt;
 use logd_cluster::{ClusterState, LinkOptions};
 use logd_proto::collect::CollectBTree;
+use logd_proto::completeness::mirror::ObstacleKind;
 use logd_proto::rpc::mirror::{Finding, TopicState, TopicStatus};
-use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use std::collections::BTreeMap;
 
 /// `None` if the source has deleted or recreated the topic.

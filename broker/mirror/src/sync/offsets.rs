@@ -13,10 +13,10 @@ use futures_util::future::join_all;
 use logd_client_core::{CommittedOffset, ErrorCode, GroupListing, raw};
 use logd_cluster::{COPIED_OFFSET_EPOCH, ClusterState};
 use logd_proto::collect::CollectBTree;
+use logd_proto::completeness::mirror::ObstacleKind;
 use logd_proto::rpc::mirror::{
     Finding, FindingCause, FindingKind, GroupStatus, TopicState, TopicStatus,
 };
-use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

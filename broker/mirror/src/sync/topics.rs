@@ -14,8 +14,8 @@ use logd_cluster::{
     ClusterState, LinkOptions, MirrorCommand, MirrorLink, MirrorState, MirrorTopic, NewPartitions,
     NewTopic, Topic, TopicId, TopicRecord,
 };
+use logd_proto::completeness::mirror::ObstacleKind;
 use logd_proto::rpc::mirror::{Finding, FindingCause, FindingKind};
-use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use logd_service::now_ms;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::fixture::*;
 use crate::common::requests::*;
 use logd_proto::ErrorCode;
-use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
+use logd_proto::completeness::mirror::{ObstacleKind, link_obstacles};
 
 async fn linked(source: &Broker) -> Target {
     let settings = [("LOGD_STORAGE__RETENTION_CHECK_INTERVAL_MS", "100")];

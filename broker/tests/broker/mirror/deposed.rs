@@ -8,6 +8,7 @@ use bytes::Bytes;
 use logd_proto::api;
 use logd_proto::api::served::split_request;
 use logd_proto::api::served::{Request, Response};
+use logd_proto::completeness::mirror::{ObstacleKind, link_obstacles};
 use logd_proto::fetch::FetchResponse;
 use logd_proto::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
@@ -19,7 +20,6 @@ use logd_proto::messages::offset_for_leader_epoch_response::{
 use logd_proto::messages::{
     ListOffsetsResponse, MetadataRequest, MetadataResponse, OffsetForLeaderEpochResponse,
 };
-use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
 use logd_proto::{ErrorCode, message};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{count, escaped};
-use logd_proto::rpc::backup_completeness::{ProblemKind, UploadState};
+use logd_proto::completeness::backup::{ProblemKind, UploadState};
 
 use super::partition::RemotePartition;
 use super::status::BackupStatus;

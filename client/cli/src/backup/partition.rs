@@ -2,8 +2,8 @@
 
 use indicatif::HumanBytes;
 use logctl_common::output::{Table, json_fields, or_dash};
+use logd_proto::completeness::backup::UploadState;
 use logd_proto::rpc::backup::{PartitionStatus, UploadMode};
-use logd_proto::rpc::backup_completeness::UploadState;
 use serde::{Serialize, Serializer};
 
 use super::{total, upload_time};

@@ -3,8 +3,8 @@
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, json_fields};
+use logd_proto::completeness::backup::{DATA_LOSS, Problem, ProblemKind};
 use logd_proto::rpc::backup as api;
-use logd_proto::rpc::backup_completeness::{DATA_LOSS, Problem, ProblemKind};
 use serde::{Serialize, Serializer};
 
 use super::partition::{RemotePartition, table_by_partition, table_by_topic};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use logd_proto::rpc::mirror_completeness::link_obstacles;
+use logd_proto::completeness::mirror::link_obstacles;
 use serde::Serialize;
 
 use super::model;

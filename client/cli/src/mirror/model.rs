@@ -1,8 +1,8 @@
 //! What is derived from a link's status: lag, problems and JSON.
 
 use logctl_common::output::json_fields;
+use logd_proto::completeness::mirror::{Obstacle, link_obstacles};
 use logd_proto::rpc::mirror::{self as api, TopicState};
-use logd_proto::rpc::mirror_completeness::{Obstacle, link_obstacles};
 use serde_json::Value;
 
 pub fn name(link: &api::LinkStatus) -> &str {

@@ -8,10 +8,10 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, or_dash};
 use logd_client_tools::inspect::times;
-use logd_proto::rpc::mirror as api;
-use logd_proto::rpc::mirror_completeness::{
+use logd_proto::completeness::mirror::{
     Obstacle, ObstacleKind, link_obstacles, topic_obstacles, worst_obstacles,
 };
+use logd_proto::rpc::mirror as api;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 

@@ -8,8 +8,8 @@ use logctl_common::args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, escaped, or_dash};
+use logd_proto::completeness::mirror::{Obstacle, ObstacleKind, link_obstacles};
 use logd_proto::rpc::mirror as api;
-use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, link_obstacles};
 use serde::{Serialize, Serializer};
 use tonic::Code;
 

@@ -2,7 +2,7 @@
 
 use crate::Viewer;
 use crate::render::Notices;
-use logd_proto::rpc::mirror_completeness::{ObstacleKind, link_obstacles};
+use logd_proto::completeness::mirror::{ObstacleKind, link_obstacles};
 
 /// Returns whether there is a warning, which includes a status that is unknown.
 pub(super) async fn warn(viewer: &Viewer, page: &Notices) -> bool {

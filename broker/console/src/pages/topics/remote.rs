@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
+use logd_proto::completeness::backup::UploadState;
 use logd_proto::rpc::backup::PartitionStatus;
-use logd_proto::rpc::backup_completeness::UploadState;
 use serde::Serialize;
 
 use crate::Viewer;

@@ -2,7 +2,7 @@
 //!
 //! The broker's commands and metrics, `logctl` and the console all assess a link with [`link_obstacles`].
 
-use super::mirror::{
+use crate::rpc::mirror::{
     Finding, FindingCause, FindingKind, LinkStatus, PartitionStatus, TopicState, TopicStatus,
 };
 use std::fmt;

@@ -4,7 +4,7 @@
 //! excluded with `logd.backup.enable=false`.
 //! What is unknown counts as missing. Records that wait for their regular upload make it incomplete, but are no [`Problem`].
 
-use super::backup::{
+use crate::rpc::backup::{
     ErrorKind, PartitionStatus, StatusError, StatusResponse, TopicRestore, UploadMode,
 };
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) struct TimestampCollector {
+pub struct TimestampCollector {
     cluster: Arc<Cluster>,
     registry: Arc<Registry>,
     /// The previous round's result: lag keeps growing while a partition is offline.
@@ -21,7 +21,7 @@ pub(super) struct TimestampCollector {
 }
 
 impl TimestampCollector {
-    pub(super) fn new(cluster: Arc<Cluster>, registry: Arc<Registry>) -> Self {
+    pub fn new(cluster: Arc<Cluster>, registry: Arc<Registry>) -> Self {
         Self {
             cluster,
             registry,

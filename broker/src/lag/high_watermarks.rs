@@ -17,7 +17,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// By topic id, so that a recreated topic inherits nothing.
 type ByPartitionId = HashMap<(Uuid, i32), Watermarks>;
 
-pub(super) struct HighWatermarkCollector {
+pub struct HighWatermarkCollector {
     cluster: Arc<Cluster>,
     registry: Arc<Registry>,
     /// The previous round's result: lag must not drop when a partition goes offline.
@@ -25,7 +25,7 @@ pub(super) struct HighWatermarkCollector {
 }
 
 impl HighWatermarkCollector {
-    pub(super) fn new(cluster: Arc<Cluster>, registry: Arc<Registry>) -> Self {
+    pub fn new(cluster: Arc<Cluster>, registry: Arc<Registry>) -> Self {
         Self {
             cluster,
             registry,
