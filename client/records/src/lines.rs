@@ -1,21 +1,20 @@
 //! Lines of a file or a pipe, as they come.
 //!
 //! Promise: a line that has arrived is handed on at once, and many that have arrived together; a
-//! line longer than a record may be is skipped and reported, and never held in memory whole. Bytes
-//! stay as they are, except in text from Windows: where every line ends with CRLF, neither
-//! character belongs to the line. CSV rows may also end with CR alone.
+//! line longer than a record may be is skipped and reported, and never held in memory whole. A line
+//! ends with LF or CRLF. If the first row of CSV ends with CR alone, so may the others.
 //!
 //! Not here: what a line means; encodings ([`crate::text`]).
 
 use std::fs::File;
-use std::io::{self, BufRead, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, Read};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use encoding_rs::Encoding;
 use logctl_common::output::Out;
 use tokio::sync::mpsc;
 
-use crate::csv_quotes::CsvQuotes;
+use crate::csv_quotes::{CsvQuotes, LineBreak};
 use crate::text::Text;
 
 /// Chunks read ahead of the producer; each is about one buffer of the reader, or one long line.
@@ -42,6 +41,8 @@ pub enum Unfit {
     TooLong(usize),
     /// The input ended between quotation marks.
     OpenQuote,
+    /// It is unknown whether the line break ends the row, and so where the following rows begin.
+    AmbiguousQuote,
 }
 
 /// Where lines come from.
@@ -58,8 +59,6 @@ pub struct Reading {
     pub bytes_max: usize,
     /// Every byte as it is.
     pub exact: bool,
-    /// Rows of CSV: a line end between quotation marks does not end one.
-    pub csv: Option<CsvQuotes>,
     /// What text without a byte order mark is written in.
     pub encoding: Option<&'static Encoding>,
     /// Says what is changed.
@@ -67,15 +66,24 @@ pub struct Reading {
 }
 
 /// Reads on a thread of its own, since a pipe may be silent for ever; the process does not wait
-/// for it.
-pub fn spawn(source: Source, reading: Reading) -> mpsc::Receiver<io::Result<Vec<Line>>> {
+/// for it. With `csv`, a line break between quotation marks does not end a line.
+pub fn spawn(
+    source: Source,
+    reading: Reading,
+    csv: Option<CsvQuotes>,
+) -> mpsc::Receiver<io::Result<Vec<Line>>> {
     let ahead = AHEAD_BYTES / reading.bytes_max.max(1);
     let (send, receive) = mpsc::channel(ahead.clamp(1, CHUNKS));
     std::thread::spawn(move || {
-        let mut lines = match Lines::open(source, reading) {
-            Ok(lines) => lines,
-            Err(error) => return drop(send.blocking_send(Err(error))),
+        let mut source: Box<dyn Read> = match source {
+            Source::File(file) => Box::new(file),
+            Source::Stream(stream) => stream,
         };
+        if !reading.exact {
+            source = Box::new(Text::new(source, reading.encoding, reading.out));
+        }
+        let reader = io::BufReader::with_capacity(CHUNK_BYTES, source);
+        let mut lines = Lines::new(reader, reading, csv);
         loop {
             let chunk = lines.next_chunk();
             if matches!(&chunk, Ok(lines) if lines.is_empty()) {
@@ -90,20 +98,21 @@ pub fn spawn(source: Source, reading: Reading) -> mpsc::Receiver<io::Result<Vec<
     receive
 }
 
-/// What stands at the end of each line.
+/// Whether a CR alone ends a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ends {
-    /// The first lines will tell.
-    Unknown,
-    Lf,
-    CrLf,
+enum LoneCr {
+    /// The end of the first CSV row will tell.
+    InFirstRow,
+    /// The first row has ended at a CR, which an LF may follow.
+    AfterFirstRow,
     /// As in "CSV (Macintosh)".
-    Cr,
+    EndsRow,
+    IsData,
 }
 
 struct Lines<R> {
     reader: R,
-    bytes_max: usize,
+    reading: Reading,
     number: u64,
     quotes: Option<CsvQuotes>,
     /// Line ends within the line that has begun.
@@ -111,64 +120,25 @@ struct Lines<R> {
     /// The beginning of a line whose end has not arrived, and how long it is so far.
     begun: Vec<u8>,
     begun_bytes: usize,
-    ends: Ends,
-    out: Out,
-}
-
-impl Lines<io::BufReader<Box<dyn Read + Send>>> {
-    fn open(source: Source, reading: Reading) -> io::Result<Self> {
-        let Reading {
-            exact,
-            encoding,
-            out,
-            ..
-        } = reading;
-        let text = |source| Box::new(Text::new(source, encoding, out));
-        let (mut source, mut ends): (Box<dyn Read + Send>, Ends) = match source {
-            Source::File(file) if exact => (Box::new(file), Ends::Lf),
-            Source::Stream(stream) if exact => (stream, Ends::Lf),
-            Source::Stream(stream) => (text(stream), Ends::Unknown),
-            Source::File(file) => {
-                let ends = ends_of(&file, reading)?;
-                (Box::new(Text::new(file, encoding, out)), ends)
-            }
-        };
-        if let Some(quotes) = reading.csv
-            && !exact
-        {
-            let (mut rest, mut head) = (
-                io::BufReader::with_capacity(CHUNK_BYTES, source),
-                Vec::new(),
-            );
-            let text = (&mut rest).take(reading.bytes_max as u64);
-            if first_row_ends_with_cr(text, quotes, &mut head)? {
-                ends = Ends::Cr;
-            }
-            head.extend_from_slice(rest.buffer());
-            source = Box::new(io::Cursor::new(head).chain(rest.into_inner()));
-        }
-        let reader = io::BufReader::with_capacity(CHUNK_BYTES, source);
-        let mut lines = Lines::new(reader, reading.bytes_max, out);
-        lines.quotes = reading.csv;
-        if ends != Ends::Unknown {
-            lines.found(ends);
-        }
-        Ok(lines)
-    }
+    lone_cr: LoneCr,
+    has_noted_crlf: bool,
 }
 
 impl<R: BufRead> Lines<R> {
-    fn new(reader: R, bytes_max: usize, out: Out) -> Lines<R> {
+    fn new(reader: R, reading: Reading, quotes: Option<CsvQuotes>) -> Lines<R> {
         Lines {
             reader,
-            bytes_max,
-            ends: Ends::Unknown,
-            out,
-            quotes: None,
+            reading,
+            lone_cr: match quotes.is_some() && !reading.exact {
+                true => LoneCr::InFirstRow,
+                false => LoneCr::IsData,
+            },
+            quotes,
             held: 0,
             number: 0,
             begun: Vec::new(),
             begun_bytes: 0,
+            has_noted_crlf: false,
         }
     }
 
@@ -186,54 +156,94 @@ impl<R: BufRead> Lines<R> {
                 }
                 // Nothing has ended this line, so a CR in it is the line's own.
                 let mut rest = self.finish();
-                if self.quotes.take().is_some_and(|quotes| quotes.is_open()) {
-                    rest.text = Err(Unfit::OpenQuote);
+                match self
+                    .quotes
+                    .as_mut()
+                    .and_then(|quotes| quotes.advance(b'\n'))
+                {
+                    Some(LineBreak::Quoted) => rest.text = Err(Unfit::OpenQuote),
+                    Some(LineBreak::Ambiguous) => rest.text = Err(Unfit::AmbiguousQuote),
+                    Some(LineBreak::Unquoted) | None => {}
                 }
                 return Ok(vec![rest]);
             }
             // One copy for all lines of the chunk.
             let arrived = Bytes::copy_from_slice(arrived);
             self.reader.consume(bytes);
-            let mut lines = self.split(&arrived);
-            if self.ends == Ends::Cr {
-                // A CRLF among such rows must not add a record.
-                lines.retain(|line| line.text != Ok(Bytes::new()));
-            }
+            let lines = self.split(arrived);
             if !lines.is_empty() {
-                self.end(&mut lines);
                 return Ok(lines);
             }
         }
     }
 
-    fn split(&mut self, arrived: &Bytes) -> Vec<Line> {
+    fn split(&mut self, mut rest: Bytes) -> Vec<Line> {
         let mut lines = Vec::new();
-        let mut from = 0;
-        while let Some(length) = self.find_end(&arrived[from..]) {
-            let text = arrived.slice(from..from + length);
-            from += length + 1;
-            if self.begun_bytes == 0 && text.len() <= self.bytes_max {
+        loop {
+            self.skip_rest_of_line_end(&mut rest);
+            let Some((length, line_break)) = self.find_end(&rest) else {
+                self.begin(&rest);
+                return lines;
+            };
+            let text = rest.split_to(length);
+            let end = rest.get_u8();
+            let mut line = if self.begun_bytes == 0 && length <= self.reading.bytes_max {
                 let (number, text) = (self.count(), Ok(text));
-                lines.push(Line { number, text });
+                Line { number, text }
             } else {
                 self.begin(&text);
-                lines.push(self.finish());
+                self.finish()
+            };
+            if line_break == LineBreak::Ambiguous {
+                line.text = Err(Unfit::AmbiguousQuote);
+            }
+            if let Ok(text) = &mut line.text {
+                self.strip_cr(text);
+            }
+            self.lone_cr = match (self.lone_cr, end) {
+                (LoneCr::InFirstRow, b'\r') => LoneCr::AfterFirstRow,
+                (LoneCr::InFirstRow, _) => LoneCr::IsData,
+                (known, _) => known,
+            };
+            // A CRLF among such rows must not add a record.
+            if self.lone_cr != LoneCr::EndsRow || line.text != Ok(Bytes::new()) {
+                lines.push(line);
             }
         }
-        self.begin(&arrived[from..]);
-        lines
     }
 
-    fn find_end(&mut self, arrived: &[u8]) -> Option<usize> {
+    /// Learns from the bytes after the first row's CR how rows end. The parser of quotation marks does not need them.
+    fn skip_rest_of_line_end(&mut self, rest: &mut Bytes) {
+        while self.lone_cr == LoneCr::AfterFirstRow
+            && let Some(byte) = rest.first()
+        {
+            match byte {
+                b'\r' => rest.advance(1),
+                b'\n' => {
+                    rest.advance(1);
+                    self.lone_cr = LoneCr::IsData;
+                    self.note_crlf();
+                }
+                _ => {
+                    self.lone_cr = LoneCr::EndsRow;
+                    let note = "rows end with CR; empty rows are skipped";
+                    self.reading.out.note(note);
+                }
+            }
+        }
+    }
+
+    fn find_end(&mut self, arrived: &[u8]) -> Option<(usize, LineBreak)> {
         let Some(quotes) = &mut self.quotes else {
-            return arrived.iter().position(|byte| *byte == b'\n');
+            let at = arrived.iter().position(|byte| *byte == b'\n')?;
+            return Some((at, LineBreak::Unquoted));
         };
         for (at, byte) in arrived.iter().enumerate() {
-            match (quotes.advance(*byte), byte) {
-                (true, b'\n') => self.held += 1,
-                (false, b'\n') => return Some(at),
-                (false, b'\r') if self.ends == Ends::Cr => return Some(at),
-                _ => {}
+            match quotes.advance(*byte) {
+                None => {}
+                Some(LineBreak::Quoted) => self.held += u64::from(*byte == b'\n'),
+                Some(_) if *byte == b'\r' && self.lone_cr == LoneCr::IsData => {}
+                Some(line_break) => return Some((at, line_break)),
             }
         }
         None
@@ -246,38 +256,24 @@ impl<R: BufRead> Lines<R> {
         number
     }
 
-    /// Leaves out what ends lines in text from Windows.
-    fn end(&mut self, lines: &mut [Line]) {
-        if self.ends == Ends::Unknown {
-            let texts = lines.iter().filter_map(|line| line.text.as_ref().ok());
-            let windows = texts.clone().count() > 0
-                && texts
-                    .clone()
-                    .all(|text| ends_with_cr(text, self.quotes.is_some()));
-            self.found(if windows { Ends::CrLf } else { Ends::Lf });
-        }
-        if self.ends == Ends::CrLf {
-            for text in lines.iter_mut().filter_map(|line| line.text.as_mut().ok()) {
-                if text.ends_with(b"\r") {
-                    text.truncate(text.len() - 1);
-                }
-            }
+    /// Removes the CR of a CRLF. Writing CRLF to a text file on Windows doubles it.
+    fn strip_cr(&mut self, text: &mut Bytes) {
+        while !self.reading.exact && text.ends_with(b"\r") {
+            text.truncate(text.len() - 1);
+            self.note_crlf();
         }
     }
 
-    fn found(&mut self, ends: Ends) {
-        self.ends = ends;
-        if ends == Ends::CrLf {
+    fn note_crlf(&mut self) {
+        if !std::mem::replace(&mut self.has_noted_crlf, true) {
             let note = "lines end with CRLF, as on Windows; the CR is left out (--exact keeps it)";
-            self.out.note(note);
-        } else if ends == Ends::Cr {
-            self.out.note("rows end with CR; empty rows are skipped");
+            self.reading.out.note(note);
         }
     }
 
     fn begin(&mut self, part: &[u8]) {
         self.begun_bytes = self.begun_bytes.saturating_add(part.len());
-        if self.begun_bytes <= self.bytes_max {
+        if self.begun_bytes <= self.reading.bytes_max {
             self.begun.extend_from_slice(part);
         }
     }
@@ -287,81 +283,11 @@ impl<R: BufRead> Lines<R> {
         let text = Bytes::from(std::mem::take(&mut self.begun));
         Line {
             number: self.count(),
-            text: match bytes <= self.bytes_max {
+            text: match bytes <= self.reading.bytes_max {
                 true => Ok(text),
                 false => Err(Unfit::TooLong(bytes)),
             },
         }
-    }
-}
-
-/// Whether the first CSV row ends with a CR that no LF follows. Appends what it reads to `head`.
-fn first_row_ends_with_cr(
-    text: impl BufRead,
-    mut quotes: CsvQuotes,
-    head: &mut Vec<u8>,
-) -> io::Result<bool> {
-    let mut after_cr = false;
-    for byte in text.bytes() {
-        let byte = byte?;
-        head.push(byte);
-        match (quotes.advance(byte), byte) {
-            (false, b'\n') => return Ok(false),
-            (false, b'\r') => after_cr = true,
-            _ if after_cr => break,
-            _ => {}
-        }
-    }
-    Ok(after_cr)
-}
-
-/// Whether a line is text but for the CR at its end.
-fn ends_with_cr(line: &[u8], is_csv: bool) -> bool {
-    let text = line.strip_suffix(b"\r");
-    let is_strange = |byte: &u8| is_binary(*byte) && !(is_csv && *byte == b'\r');
-    text.is_some_and(|text| !text.iter().any(is_strange))
-}
-
-/// What text does not have, whose line ends are looked at elsewhere.
-fn is_binary(byte: u8) -> bool {
-    byte < b' ' && byte != b'\t' && byte != b'\n'
-}
-
-/// Looks through a file, from where it is read: a CR at the end of some lines only is part of
-/// them. An ordinary file says so with its first line.
-fn ends_of(mut file: &File, reading: Reading) -> io::Result<Ends> {
-    let begin = file.stream_position()?;
-    let silent = Out {
-        quiet: true,
-        ..reading.out
-    };
-    let text = Text::new(file, reading.encoding, silent);
-    let text = io::BufReader::with_capacity(CHUNK_BYTES, text);
-    let all = all_end_with_crlf(text, reading.csv)?;
-    file.seek(SeekFrom::Start(begin))?;
-    Ok(if all { Ends::CrLf } else { Ends::Lf })
-}
-
-fn all_end_with_crlf(mut text: impl BufRead, mut quotes: Option<CsvQuotes>) -> io::Result<bool> {
-    let (mut previous, mut any) = (0, false);
-    loop {
-        let chunk = text.fill_buf()?;
-        if chunk.is_empty() {
-            return Ok(any && previous != b'\r');
-        }
-        for &byte in chunk {
-            match (previous, byte) {
-                _ if quotes.as_mut().is_some_and(|quotes| quotes.advance(byte)) || byte == b'"' => {
-                }
-                (b'\r', b'\n') => any = true,
-                (b'\r', _) | (_, b'\n') => return Ok(false),
-                (_, byte) if byte != b'\r' && is_binary(byte) => return Ok(false),
-                _ => {}
-            }
-            previous = byte;
-        }
-        let length = chunk.len();
-        text.consume(length);
     }
 }
 
@@ -370,29 +296,45 @@ mod tests {
     use super::*;
     use logctl_common::output::Format;
 
-    const QUIET: Out = Out {
-        format: Format::Table,
-        quiet: true,
-    };
-
     /// Reads with a buffer of so many bytes, which is how a pipe's arrivals are cut.
-    fn lines(text: &str, buffer: usize, bytes_max: usize) -> Vec<Result<String, usize>> {
+    fn read(text: &str, buffer: usize, bytes_max: usize, csv: Option<CsvQuotes>) -> Vec<Line> {
+        let reading = Reading {
+            bytes_max,
+            exact: false,
+            encoding: None,
+            out: Out {
+                format: Format::Table,
+                quiet: true,
+            },
+        };
         let reader = io::BufReader::with_capacity(buffer, text.as_bytes());
-        let mut lines = Lines::new(reader, bytes_max, QUIET);
-        let mut all = Vec::new();
-        loop {
-            let chunk = lines.next_chunk().unwrap();
-            if chunk.is_empty() {
-                return all;
+        let mut lines = Lines::new(reader, reading, csv);
+        let chunks = std::iter::from_fn(|| Some(lines.next_chunk().unwrap()));
+        let chunks = chunks.take_while(|chunk| !chunk.is_empty());
+        chunks.flatten().collect()
+    }
+
+    fn lines(text: &str, buffer: usize, bytes_max: usize) -> Vec<Result<String, usize>> {
+        let numbered = read(text, buffer, bytes_max, None).into_iter().zip(1..);
+        let texts = numbered.map(|(line, number)| {
+            assert_eq!(line.number, number);
+            match line.text {
+                Ok(text) => Ok(String::from_utf8(text.to_vec()).unwrap()),
+                Err(Unfit::TooLong(bytes)) => Err(bytes),
+                Err(unfit) => panic!("these are lines: {unfit:?}"),
             }
-            for line in chunk {
-                all.push(match line.text {
-                    Ok(text) => Ok(String::from_utf8(text.to_vec()).unwrap()),
-                    Err(Unfit::TooLong(bytes)) => Err(bytes),
-                    Err(Unfit::OpenQuote) => panic!("these are lines"),
-                });
-                assert_eq!(line.number, all.len() as u64);
-            }
+        });
+        texts.collect()
+    }
+
+    fn assert_rows(text: &str, expected: &[(u64, Result<&'static str, Unfit>)]) {
+        let expected = Vec::from_iter(expected.iter().map(|(number, text)| Line {
+            number: *number,
+            text: text.map(Bytes::from),
+        }));
+        for buffer in 1..40 {
+            let rows = read(text, buffer, 100, Some(CsvQuotes::new(None)));
+            assert_eq!(rows, expected, "{text:?}, {buffer} at a time");
         }
     }
 
@@ -417,57 +359,40 @@ mod tests {
     }
 
     #[test]
-    fn lines_from_windows_end_before_the_cr() {
-        for buffer in 3..20 {
-            let seen = lines("a\r\n\r\nb\r\nc", buffer, 100);
-            assert_eq!(
-                seen,
-                ["a", "", "b", "c"].map(|line| Ok(line.to_owned())),
-                "{buffer} at a time"
-            );
-        }
-        for other in ["a\nb\r\n", "a\u{1}\r\n", "a\r\r\n"] {
-            let expected = other.trim_end_matches('\n').split('\n');
-            let expected: Vec<_> = expected.map(|line| Ok(line.to_owned())).collect();
-            assert_eq!(lines(other, 100, 100), expected, "{other:?}");
-        }
-    }
-
-    #[test]
-    fn a_file_is_from_windows_if_all_its_lines_are() {
-        let all = |text: &str| {
-            let reader = io::BufReader::with_capacity(3, text.as_bytes());
-            all_end_with_crlf(reader, Some(CsvQuotes::default())).unwrap()
-        };
-        for text in ["a\r\n", "a\r\nb\r\n", "a\r\nb", "\r\n"] {
-            assert!(all(text), "{text:?}");
-        }
-        for text in ["", "a", "a\n", "a\r\nb\n", "a\r\nb\r", "a\rb\r\n", "\0\r\n"] {
-            assert!(!all(text), "{text:?}");
+    fn each_line_ends_before_its_crlf() {
+        let expected = ["a", "", "b", "c\rd", "e", "f\r"].map(|line| Ok(line.to_owned()));
+        for buffer in 1..20 {
+            let seen = lines("a\r\n\r\nb\nc\rd\r\ne\r\r\nf\r", buffer, 100);
+            assert_eq!(seen, expected, "{buffer} at a time");
         }
     }
 
     #[test]
     fn a_row_of_csv_ends_where_its_last_cell_does() {
-        let text = "a,b\r\n1,\"x\ny \"\"z\"\"\r\n\"\r\n2,\r\n3,\"open\r\n";
-        for buffer in 5..40 {
-            let reader = io::BufReader::with_capacity(buffer, text.as_bytes());
-            let mut lines = Lines::new(reader, 100, QUIET);
-            lines.quotes = Some(CsvQuotes::default());
-            let chunks = std::iter::from_fn(|| Some(lines.next_chunk().unwrap()));
-            let rows = chunks.take_while(|chunk| !chunk.is_empty()).flatten();
-            let rows: Vec<_> = rows.map(|row| (row.number, row.text)).collect();
-            let row =
-                |number, text: &'static str| (number, Ok(Bytes::from_static(text.as_bytes())));
-            let expected = [
-                row(1, "a,b"),
-                row(2, "1,\"x\ny \"\"z\"\"\r\n\""),
-                row(5, "2,"),
+        assert_rows(
+            "a,b\r\n1,\"x\ny \"\"z\"\"\r\n\"\r\n2,\r\n3,\"open\r\n",
+            &[
+                (1, Ok("a,b")),
+                (2, Ok("1,\"x\ny \"\"z\"\"\r\n\"")),
+                (5, Ok("2,")),
                 (6, Err(Unfit::OpenQuote)),
-            ];
-            assert_eq!(rows, expected, "{buffer} at a time");
+            ],
+        );
+        for text in ["a\n1^\"x\n", "a\n1^\"x"] {
+            assert_rows(text, &[(1, Ok("a")), (2, Err(Unfit::AmbiguousQuote))]);
         }
-        let quotes = Some(CsvQuotes::default());
-        assert!(all_end_with_crlf("\"a\nb\"\r\n".as_bytes(), quotes).unwrap());
+    }
+
+    #[test]
+    fn the_first_row_tells_whether_a_cr_ends_rows() {
+        let rows = [(1, Ok("a")), (2, Ok("\"b\rc\"")), (3, Ok("d"))];
+        for end in ["\n", "\r", "\r\n", "\r\r\n"] {
+            assert_rows(&format!("a{end}\"b\rc\"{end}d{end}"), &rows);
+        }
+        assert_rows("a\r\"b\rc\"\rd\r\n", &rows);
+        assert_rows(
+            "a\r\n\r\nb\rc\r\n",
+            &[(1, Ok("a")), (2, Ok("")), (3, Ok("b\rc"))],
+        );
     }
 }

@@ -237,8 +237,8 @@ fn bytes_stay_as_they_are_where_nothing_says_otherwise() {
     let mixed = files.add("mixed", "a\r\nb\nc\r\n");
     from_file(&broker, "mixed", &mixed, &[])
         .code(0)
-        .says("line 1 ends with a carriage return");
-    assert_eq!(values(&broker, "mixed"), ["a\r", "b", "c\r"]);
+        .says("CRLF");
+    assert_eq!(values(&broker, "mixed"), ["a", "b", "c"]);
     let marked = files.add("marked", "\u{feff}a\r\n");
     let exact = from_file(&broker, "exact", &marked, &["--exact"]);
     exact.code(0).err("stored 1 record in exact\n");
@@ -440,7 +440,13 @@ fn csv_dialects_neither_lose_nor_gain_rows() {
 #[test]
 fn a_quotation_mark_inside_a_field_does_not_join_rows() {
     let (broker, files) = (Broker::start(), Files::new());
-    let rows = ["1,5 \" pipe", "2,3 \" nut", "3,(\")", "4,\"a\nb\"", "5,⅜\""];
+    let rows = [
+        "1,5\" pipe",
+        "2,3\" nut",
+        "3,(\"x\")",
+        "4,\"a\nb\"",
+        "5;\"c\nd\"",
+    ];
     from_file(
         &broker,
         "parts",
@@ -451,4 +457,39 @@ fn a_quotation_mark_inside_a_field_does_not_join_rows() {
     .says("line 1 has an unpaired quotation mark")
     .says("line 4 has a quoted line break");
     assert_eq!(values(&broker, "parts"), rows);
+}
+
+#[test]
+fn nothing_is_stored_of_a_file_whose_rows_are_ambiguous() {
+    let (broker, files) = (Broker::start(), Files::new());
+    let carets = "0^plain\n1^\"a\nb\nc\"\n";
+    for (topic, text, cause) in [
+        ("carets", carets, "another separator"),
+        (
+            "stray",
+            "0,plain\n1,5 \" pipe\n2,3 \" nut\n",
+            "quote the field",
+        ),
+        (
+            "unnamed",
+            ",\nname,city\nAnn,Rome\n",
+            "the first row is empty",
+        ),
+    ] {
+        from_file(
+            &broker,
+            topic,
+            &files.add(topic, text),
+            &["--csv", "--skip-header"],
+        )
+        .code(1)
+        .says("stopped at line 2")
+        .says(cause);
+        assert!(stored(&broker, topic).is_empty(), "{topic}");
+    }
+    let late = files.add("late", carets);
+    from_file(&broker, "late", &late, &["--csv"]).code(1);
+    assert!(stored(&broker, "late").is_empty());
+    from_file(&broker, "named", &late, &["--csv", "-K^"]).code(0);
+    assert_eq!(values(&broker, "named"), ["plain", "\"a\nb\nc\""]);
 }

@@ -277,9 +277,6 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
             false => bytes_max.max(JSON_BYTES_MAX),
         },
         exact: options.exact,
-        csv: options
-            .csv
-            .then(|| CsvQuotes::new(options.key_delimiter.as_deref())),
         encoding: options.encoding,
         out: context.out,
     };
@@ -403,7 +400,7 @@ impl Feed<'_> {
             Input::Lines(source) => {
                 let is_dump = self.options.input_format == InputFormat::Json;
                 if let Source::File(file) = &source
-                    && (is_dump || self.encoders.may_need_avro_json())
+                    && (is_dump || self.options.csv || self.encoders.may_need_avro_json())
                 {
                     Box::pin(self.dry_run(file)).await?;
                 }
@@ -445,7 +442,9 @@ impl Feed<'_> {
     async fn lines(&mut self, source: Source) -> Result<(), Failure> {
         let name = self.options.file.as_ref().and_then(|path| path.extension());
         let is_csv = !self.options.csv && name.is_some_and(|name| name.eq_ignore_ascii_case("csv"));
-        let mut chunks = lines::spawn(source, self.reading);
+        let delimiter = self.options.key_delimiter.as_deref();
+        let quotes = self.options.csv.then(|| CsvQuotes::new(delimiter));
+        let mut chunks = lines::spawn(source, self.reading, quotes);
         while let Some(chunk) = chunks.recv().await {
             let chunk = chunk.map_err(|error| Failure::io("cannot read lines", &error))?;
             for line in chunk {
@@ -477,6 +476,7 @@ impl Feed<'_> {
                     Unfit::OpenQuote => self
                         .refused
                         .add(&origin, &"its quotation mark is never closed"),
+                    Unfit::AmbiguousQuote => return Err(ambiguous_quote(&origin)),
                     Unfit::TooLong(bytes) => self.refused.add(&origin, &self.limit.refusal(bytes)),
                 }
                 return Ok(());
@@ -494,6 +494,7 @@ impl Feed<'_> {
                 }
                 self.note_skipped(&origin, &text);
             }
+            RowKind::HeaderOrData => return Err(ambiguous_header(&origin)),
             RowKind::Blank => self.note_blank(&origin),
             RowKind::Data(_) if self.is_blank_json(&text) => self.note_blank(&origin),
             RowKind::Data(_) if text.is_empty() && self.options.requires_key() => {
@@ -699,6 +700,20 @@ fn parse_line(line: Bytes, options: &Options) -> (Record, Option<KeyProblem>) {
         None => (options.key.clone().map(Bytes::from), line, None),
     };
     (addressed(key, value(rest, options), options), problem)
+}
+
+fn ambiguous_quote(origin: &Origin) -> Failure {
+    let why = "it has a quotation mark that does not follow a comma, semicolon, tab, | or the delimiter of -K, so the end of its row is unknown";
+    stop_at(origin, why).hint(
+        "if the file has another separator, name it with -K or export with commas; otherwise quote the field and double \
+         the mark, or leave out --csv to store each line",
+    )
+}
+
+fn ambiguous_header(origin: &Origin) -> Failure {
+    let why = "the first row is empty, so this one may be the header or the first record";
+    stop_at(origin, why)
+        .hint("delete the empty row; if it is a header without names, also leave out --skip-header")
 }
 
 fn value(bytes: Bytes, options: &Options) -> Option<Bytes> {

@@ -6,7 +6,8 @@ use super::outcome::Origin;
 
 const FOREIGN: &str =
     "is not UTF-8; if it is text from Windows, --encoding windows-1252 stores it as UTF-8";
-const CR_AT_END: &str = "ends with a carriage return, which is stored: not all lines end with CRLF";
+const CR_AT_END: &str =
+    "ends with a carriage return, which is stored, because no line feed follows it";
 const CR_INSIDE: &str =
     "has carriage returns in it; `tr '\\r' '\\n'` makes lines of them, if an old Mac meant that";
 const OPEN: &str =

@@ -1,13 +1,14 @@
 //! Tells the data rows of a table from its header and from what spreadsheets write around them. Pure.
 
-/// The separators that spreadsheets write.
-const SEPARATORS: &[u8] = b",;\t";
+use crate::csv_quotes::SEPARATORS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RowKind {
     /// Excel's `sep=,`, or an empty row above the header.
     Preamble,
     Header,
+    /// The row below an empty first row, which may have been a header without names.
+    HeaderOrData,
     /// A blank line, which is no row of a table with several columns.
     Blank,
     /// Data, with the reason why the user may not expect it to be stored.
@@ -15,7 +16,6 @@ pub(super) enum RowKind {
 }
 
 const MAY_BE_HEADER: &str = "was produced as a record; if it holds column names, use --skip-header";
-const AFTER_UNNAMED_HEADER: &str = "was produced as a record, because the empty row above it counts as the header; delete that row if this one holds the column names";
 const EMPTY: &str = "is an empty row";
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,8 +32,8 @@ pub(super) struct RowClassifier {
     format: TableFormat,
     before_first_line: bool,
     before_first_row: bool,
-    /// The number of columns of an empty first line. By RFC 4180 it is the header, if the next row has as many.
-    empty_row_columns: Option<usize>,
+    /// If the first line is an empty row, whether it has several columns.
+    empty_first_line: Option<bool>,
     /// Whether all rows so far have; `None` before the first.
     has_several_columns: Option<bool>,
 }
@@ -44,7 +44,7 @@ impl RowClassifier {
             format,
             before_first_line: true,
             before_first_row: format.csv || format.has_header,
-            empty_row_columns: None,
+            empty_first_line: None,
             has_several_columns: None,
         }
     }
@@ -75,7 +75,7 @@ impl RowClassifier {
         };
         self.before_first_row = kind == RowKind::Preamble;
         if csv && !self.before_first_row && !is_blank(row) {
-            *self.has_several_columns.get_or_insert(true) &= separators(row).next().is_some();
+            *self.has_several_columns.get_or_insert(true) &= has_separator(row);
         }
         kind
     }
@@ -93,19 +93,18 @@ impl RowClassifier {
             RowKind::Data(Some(EMPTY))
         } else if !has_header {
             RowKind::Data(may_be_header(row).then_some(MAY_BE_HEADER))
-        } else if !is_blank(row)
-            && self
-                .empty_row_columns
-                .is_some_and(|count| has_columns(row, count))
-        {
-            RowKind::Data(Some(AFTER_UNNAMED_HEADER))
         } else if !exact && csv && is_empty(row) && !row.contains(&b'"') {
             if is_first_line {
-                self.empty_row_columns = Some(separators(row).count() + 1);
+                self.empty_first_line = Some(has_separator(row));
             }
             RowKind::Preamble
         } else {
-            RowKind::Header
+            match self.empty_first_line {
+                // A blank line cannot be the header of several columns.
+                Some(false) if has_separator(row) => RowKind::Header,
+                Some(_) => RowKind::HeaderOrData,
+                None => RowKind::Header,
+            }
         }
     }
 }
@@ -130,20 +129,10 @@ fn is_empty(row: &[u8]) -> bool {
     row.iter().all(|byte| b",;\" \t\r".contains(byte))
 }
 
-/// The possible separators outside of quotation marks.
-fn separators(row: &[u8]) -> impl Iterator<Item = u8> {
-    let unquoted = row.split(|byte| *byte == b'"').step_by(2).flatten();
-    unquoted
-        .copied()
-        .filter(|byte| SEPARATORS.contains(byte) || *byte == b'|')
-}
-
-fn has_columns(row: &[u8], count: usize) -> bool {
-    let columns = |separator: &u8| 1 + separators(row).filter(|byte| byte == separator).count();
-    match count {
-        1 => separators(row).next().is_none(),
-        _ => SEPARATORS.iter().map(columns).any(|found| found == count),
-    }
+/// Whether a separator stands outside of quotation marks.
+fn has_separator(row: &[u8]) -> bool {
+    let mut unquoted = row.split(|byte| *byte == b'"').step_by(2).flatten();
+    unquoted.any(|byte| SEPARATORS.contains(byte))
 }
 
 /// Column names rarely start with a digit.
@@ -156,15 +145,28 @@ fn may_be_header(row: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    fn data_rows(text: &str, exact: bool) -> Vec<&str> {
-        let mut rows = RowClassifier::new(TableFormat {
+    fn classifier(exact: bool) -> RowClassifier {
+        RowClassifier::new(TableFormat {
             csv: true,
             has_header: true,
             exact,
             ..TableFormat::default()
-        });
+        })
+    }
+
+    fn data_rows(text: &str, exact: bool) -> Vec<&str> {
+        let mut rows = classifier(exact);
         let is_data = |row: &&str| matches!(rows.classify(row.as_bytes()), RowKind::Data(_));
         text.lines().filter(is_data).collect()
+    }
+
+    #[test]
+    fn an_empty_first_row_that_may_be_the_header_is_ambiguous() {
+        for (first, second) in [(",", "Ann,a;b;c"), (";", "name;city"), ("", "17")] {
+            let mut rows = classifier(false);
+            rows.classify(first.as_bytes());
+            assert_eq!(rows.classify(second.as_bytes()), RowKind::HeaderOrData);
+        }
     }
 
     #[test]
@@ -172,8 +174,6 @@ mod tests {
         for (text, data) in [
             ("\"\"\nAnn", "Ann"),
             ("\"\",\"\"\nAnn,Rome", "Ann,Rome"),
-            (",\nAnn,a;b;c", "Ann,a;b;c"),
-            ("\n17", "17"),
             ("sep=a\nAnn", "Ann"),
             ("sep=;\n;\nid;name\n1;Ann", "1;Ann"),
             ("\ncity,2026\nRome,7", "Rome,7"),
