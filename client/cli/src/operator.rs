@@ -18,6 +18,7 @@ use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logd_client_core::error::{RequestError, TlsError};
 use logd_client_core::{Admin, RetryPolicy, Tls};
+use logd_proto::address::join_host_port;
 use logd_proto::rpc::admin as api;
 use logd_proto::rpc::admin::admin_client::AdminClient;
 use logd_proto::rpc::backup::backup_client::BackupClient;
@@ -279,7 +280,7 @@ impl Operator {
             let brokers = self.cluster().await?.brokers;
             let listeners = brokers.iter().flat_map(|broker| &broker.listeners);
             addresses = listeners
-                .map(|at| args::host_port(&at.host, at.port))
+                .map(|at| join_host_port(&at.host, at.port))
                 .collect();
         }
         let client = context.access.client(addresses);

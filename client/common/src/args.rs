@@ -142,14 +142,6 @@ impl From<Codec> for Compression {
     }
 }
 
-/// `HOST:PORT`, with an IPv6 address in brackets.
-pub fn host_port(host: &str, port: u32) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

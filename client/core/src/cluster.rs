@@ -18,6 +18,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use logd_proto::address::join_host_port;
 use logd_proto::messages::metadata_request::MetadataRequestTopic;
 use logd_proto::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -29,7 +30,7 @@ use logd_proto::{ErrorCode, StrBytes, Uuid, message};
 use tokio::time::Instant;
 
 pub use self::broker::BrokerInfo;
-use self::broker::{broker_info, join_host_port};
+use self::broker::broker_info;
 use self::inquiry::{Brokers, Inquiry, LateRequest};
 use self::views::View;
 use crate::connection::{Connection, Settings};

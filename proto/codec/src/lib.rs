@@ -29,6 +29,7 @@ pub mod produce;
 pub mod record_batch;
 pub mod share_fetch;
 
+pub mod address;
 pub mod assignor;
 #[doc(hidden)]
 pub mod collect;

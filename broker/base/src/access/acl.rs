@@ -2,8 +2,8 @@
 //!
 //! Invariant: [`Acl`] is a format. It stands in the metadata log and in its snapshots, so names stay as they are.
 
-use super::ip_range::IpRange;
 use super::principal::is_principal;
+use logd_proto::address::IpRange;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
@@ -207,8 +207,7 @@ impl Host {
             {
                 return Err(AclMistake::MappedRange(text.to_owned()));
             }
-            Some((_, bits)) if bits.len() > 3 || bits.starts_with('+') => None,
-            Some(_) => IpRange::parse(text).map(Host::Range),
+            Some(_) => IpRange::parse_acl_range(text).map(Host::Range),
         };
         host.ok_or_else(|| AclMistake::Host(text.to_owned()))
     }

@@ -7,7 +7,6 @@
 mod access_keys;
 mod acl;
 mod certificate_rules;
-mod ip_range;
 mod java_regex;
 mod kerberos_rules;
 mod principal;
@@ -32,7 +31,6 @@ pub fn shortened(text: &str) -> &str {
 pub use access_keys::{AccessKey, AccessKeyChange, AccessKeyError, AccessKeys, MasterSecret};
 pub use acl::{Acl, AclFilter, AclMistake, Host, Kind, NameFilter, Operation, Pattern, Permission};
 pub use certificate_rules::{CertificateRules, RuleMistake};
-pub use ip_range::IpRange;
 pub use kerberos_rules::{KerberosRules, UnmappedPrincipal};
 pub use principal::{ANONYMOUS, Principal};
 pub use quotas::{

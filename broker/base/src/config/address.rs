@@ -1,16 +1,9 @@
 //! `HOST:PORT` as text. An IPv6 host is bracketed next to a port, and bare on its own, which is how
 //! Kafka's responses and certificates carry it.
 
-use std::net::Ipv6Addr;
+pub use logd_proto::address::join_host_port;
 
-/// Joins a bare host and a port.
-pub fn join_host_port(host: &str, port: u16) -> String {
-    if host.contains(':') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
-    }
-}
+use std::net::Ipv6Addr;
 
 /// Splits an address into a bare host and a port. The brackets around an IPv6 host are optional,
 /// because older builds registered addresses without them.

@@ -8,6 +8,7 @@ use axum::response::Response;
 use axum::routing::get;
 use http::StatusCode;
 use logd_client_core::TopicInfo;
+use logd_proto::address::join_host_port;
 use logd_proto::rpc::admin;
 use serde::Serialize;
 
@@ -83,10 +84,7 @@ impl BrokerInfo {
         let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let listeners = broker.listeners.iter().map(|listener| {
             let admin::Listener { name, host, port } = listener;
-            match host.contains(':') && !host.starts_with('[') {
-                true => (name.clone(), format!("[{host}]:{port}")),
-                false => (name.clone(), format!("{host}:{port}")),
-            }
+            (name.clone(), join_host_port(host, port))
         });
         let vitals = broker.vitals.as_ref();
         BrokerInfo {

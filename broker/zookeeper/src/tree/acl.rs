@@ -3,6 +3,7 @@
 use super::client::{Identity, PathOperation};
 use base64::Engine;
 use bytes::Bytes;
+use logd_proto::address::IpRange;
 use logd_proto::zookeeper::{Acl, ErrorCode, Id, Permissions};
 use prost::Message;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -171,7 +172,8 @@ impl Credentials {
     fn has(&self, id: &Id) -> bool {
         match id.scheme.as_str() {
             "world" => id.id == "anyone",
-            "ip" => Network::parse(&id.id).is_some_and(|network| network.contains(self.address)),
+            "ip" => IpRange::parse_zookeeper_id(&id.id)
+                .is_some_and(|network| network.contains(self.address)),
             _ => self.ids().any(|own| own == id),
         }
     }
@@ -211,40 +213,10 @@ fn is_valid(Id { scheme, id }: &Id) -> bool {
     match scheme.as_str() {
         "world" => id == "anyone",
         "digest" => id.trim_end_matches(':').split(':').count() == 2,
-        "ip" => Network::parse(id).is_some(),
+        "ip" => IpRange::parse_zookeeper_id(id).is_some(),
         "x509" => id.contains('='),
         "sasl" => !id.is_empty(),
         _ => false,
-    }
-}
-
-/// An address with an optional prefix length, as the scheme `ip` writes it.
-struct Network {
-    address: IpAddr,
-    host_bits: u32,
-}
-
-impl Network {
-    fn parse(text: &str) -> Option<Self> {
-        let (address, prefix) = text
-            .split_once('/')
-            .map_or((text, None), |(a, p)| (a, Some(p)));
-        let address: IpAddr = address.parse().ok()?;
-        let width: u32 = if address.is_ipv4() { 32 } else { 128 };
-        let prefix = prefix.map_or(Some(width), |prefix| prefix.parse().ok())?;
-        Some(Self {
-            address,
-            host_bits: width.checked_sub(prefix)?,
-        })
-    }
-
-    fn contains(&self, address: IpAddr) -> bool {
-        let difference = match (self.address, address) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => u128::from(a.to_bits() ^ b.to_bits()),
-            (IpAddr::V6(a), IpAddr::V6(b)) => a.to_bits() ^ b.to_bits(),
-            _ => return false,
-        };
-        difference.checked_shr(self.host_bits).unwrap_or(0) == 0
     }
 }
 

@@ -1,10 +1,10 @@
 //! `logctl node list` and `logctl node describe`.
 
 use clap::Args;
-use logctl_common::args;
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::output::{Shown, Table, or_dash};
+use logd_proto::address::join_host_port;
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
@@ -141,7 +141,7 @@ impl Shown for Node {
         row("version", or_dash(self.version.as_ref()));
         row("rpc", self.rpc_address.clone());
         for listener in &self.listeners {
-            let address = args::host_port(&listener.host, listener.port);
+            let address = join_host_port(&listener.host, listener.port);
             row(&format!("listener {}", listener.name), address);
         }
         row("disk", format!("{:016x}", self.disk));

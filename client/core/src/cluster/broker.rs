@@ -1,5 +1,6 @@
 //! A broker's ID and address, as a response names them.
 
+use logd_proto::address::join_host_port;
 use logd_proto::messages::metadata_response::MetadataResponseBroker;
 
 /// One broker.
@@ -15,14 +16,5 @@ pub(super) fn broker_info(broker: &MetadataResponseBroker) -> BrokerInfo {
     BrokerInfo {
         id: broker.node_id,
         addr: join_host_port(&broker.host, broker.port),
-    }
-}
-
-/// Joins the host and port of a response. Kafka's responses carry IPv6 hosts without brackets.
-pub(super) fn join_host_port(host: &str, port: i32) -> String {
-    if host.contains(':') && !host.starts_with('[') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
     }
 }

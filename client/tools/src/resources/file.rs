@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use logd_client_core::{Acl, Operation, Quota, QuotaRate, ResourceKind};
+use logd_proto::address::IpRange;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use toml::{Spanned, Table, Value};
@@ -317,7 +318,7 @@ fn acls(entry: AclEntry) -> Result<BTreeSet<Acl>, String> {
     }
     let host = entry.host.unwrap_or_else(|| "*".to_owned());
     require(
-        host == "*" || host.parse::<IpAddr>().is_ok() || is_cidr_range(&host),
+        host == "*" || host.parse::<IpAddr>().is_ok() || IpRange::parse_acl_range(&host).is_some(),
         format!("host {host:?} is not an IP address, a range such as 10.0.0.0/24, or *"),
     )?;
     let kinds = ResourceKind::ALL;
@@ -353,17 +354,6 @@ fn acls(entry: AclEntry) -> Result<BTreeSet<Acl>, String> {
         }
     }
     Ok(acls)
-}
-
-/// Brokers refuse a range of IPv4-mapped addresses, which would match no client.
-fn is_cidr_range(host: &str) -> bool {
-    let (network, bits) = host.split_once('/').unwrap_or_default();
-    let bits_max = match network.parse() {
-        Ok(IpAddr::V4(_)) => 32,
-        Ok(IpAddr::V6(network)) if network.to_ipv4_mapped().is_none() => 128,
-        _ => return false,
-    };
-    bits.len() <= 3 && !bits.starts_with('+') && bits.parse().is_ok_and(|bits: u8| bits <= bits_max)
 }
 
 fn quota(entry: QuotaEntry) -> Result<Quota, String> {

@@ -2,7 +2,7 @@
 
 use super::auth::SaslMechanism;
 use super::tls::{ClientCertificates, TlsFiles, TlsMode};
-use crate::access::IpRange;
+use logd_proto::address::IpRange;
 use logd_proto::scram::Mechanism;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};

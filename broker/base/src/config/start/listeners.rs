@@ -1,12 +1,12 @@
 //! Resolves listeners, which combine `[kafka]`, `[tls]`, `[auth]` and `[limits]`.
 
 use super::{security, tls_files};
-use crate::access::IpRange;
 use crate::config::convert::host_port;
 use crate::config::error::ConfigError;
 use crate::config::raw::RawConfig;
 use crate::config::sections::listener::{AcceptConfig, ListenerConfig, RawListener};
 use crate::config::sections::tls::TlsMode;
+use logd_proto::address::IpRange;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
