@@ -14,8 +14,8 @@ pub struct LogKey {
 
 impl fmt::Display for LogKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.topic.iter().try_for_each(|b| write!(f, "{b:02x}"))?;
-        write!(f, "-{}", self.partition)
+        let topic = u128::from_be_bytes(self.topic);
+        write!(f, "{topic:032x}-{}", self.partition)
     }
 }
 

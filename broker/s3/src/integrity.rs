@@ -125,7 +125,7 @@ impl Verifier {
     /// If the body is not what was announced.
     pub fn finish(self, trailer: impl FnOnce(&str) -> Option<String>) -> S3Result<Digest> {
         let announced = self.announced;
-        if self.sha256.map(|sha256| hex(&sha256.finalize())) != announced.sha256 {
+        if self.sha256.map(|sha256| hex::encode(sha256.finalize())) != announced.sha256 {
             let message = format!("the body does not match {CONTENT_SHA256}");
             let status = StatusCode::BAD_REQUEST;
             return Err(custom("XAmzContentSHA256Mismatch", status, message));
@@ -149,7 +149,7 @@ impl Verifier {
             return Err(s3_error!(BadDigest, "the body does not match {name}"));
         }
         Ok(Digest {
-            etag: hex(&md5),
+            etag: hex::encode(md5),
             checksum: checksum.as_ref().map(Checksum::encode).unwrap_or_default(),
         })
     }
@@ -163,9 +163,5 @@ pub(crate) fn multipart_etag<'a>(part_etags: impl ExactSizeIterator<Item = &'a s
         let part_md5 = u128::from_str_radix(etag, 16).unwrap_or_default();
         md5.update(&part_md5.to_be_bytes());
     }
-    format!("{}-{count}", hex(&md5.finalize()))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    format!("{}-{count}", hex::encode(md5.finalize()))
 }

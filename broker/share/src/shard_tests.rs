@@ -332,13 +332,7 @@ fn records_of_feature_level_12_load() {
             "09010000000000000010021803220e0809120808051002180320011802",
         ),
     ];
-    let bytes = |hex: &str| {
-        Vec::from_iter(
-            (0..hex.len())
-                .step_by(2)
-                .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()),
-        )
-    };
+    let bytes = |digits: &str| hex::decode(digits).unwrap();
     let mut coordinator = Coordinator::new(1);
     for (key, value) in records {
         let (key, value) = (bytes(&key).into(), Some(bytes(value).into()));

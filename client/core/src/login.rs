@@ -434,7 +434,7 @@ pub(crate) fn nonce() -> Option<String> {
     let mut random = [0; 24];
     let drawn = tls::cryptography().secure_random.fill(&mut random);
     drawn.ok()?;
-    Some(random.iter().map(|byte| format!("{byte:02x}")).collect())
+    Some(hex::encode(random))
 }
 
 #[cfg(test)]

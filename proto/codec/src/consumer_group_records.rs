@@ -350,7 +350,7 @@ mod tests {
     use super::*;
 
     fn hex(bytes: &[u8]) -> String {
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(bytes)
     }
 
     /// The expected values come from the serializers of Kafka 4.3.1; `T` stands for the topic id.

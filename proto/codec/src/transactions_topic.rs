@@ -174,9 +174,7 @@ mod tests {
     use super::*;
 
     fn hex(text: &str) -> Bytes {
-        let digits: Vec<char> = text.chars().collect();
-        let byte = |pair: &[char]| u8::from_str_radix(&pair.iter().collect::<String>(), 16);
-        digits.chunks(2).map(|pair| byte(pair).unwrap()).collect()
+        hex::decode(text).unwrap().into()
     }
 
     // All bytes below were written by Kafka 4.3's own serialisers.

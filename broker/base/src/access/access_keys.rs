@@ -149,8 +149,7 @@ impl MasterSecret {
 
 fn derive(key: &hmac::Key, purpose: &str, bytes: usize) -> String {
     let tag = hmac::sign(key, purpose.as_bytes());
-    let bytes = tag.as_ref().iter().take(bytes);
-    bytes.map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&tag.as_ref()[..bytes])
 }
 
 #[cfg(test)]

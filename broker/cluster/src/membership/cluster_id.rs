@@ -23,20 +23,8 @@ pub fn was_created_at_level_10(cluster_id: &str) -> bool {
 
 /// Kafka prints ids as base64 with the URL alphabet, unpadded.
 fn base64_url(bytes: &[u8; 16]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let bits = u128::from_be_bytes(*bytes);
-    // 22 digits of 6 bits are 132 bits: the last digit holds two bits of data and four of padding.
-    (0..22)
-        .map(|digit| {
-            let shift = 122 - 6 * digit;
-            let value = if shift >= 0 {
-                bits >> shift
-            } else {
-                bits << -shift
-            };
-            char::from(ALPHABET[(value & 63) as usize])
-        })
-        .collect()
+    use base64::Engine;
+    base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::io;
 use std::path::PathBuf;
 
 fn in_digits(topic: &[u8; 16]) -> String {
-    topic.iter().map(|b| format!("{b:02x}")).collect()
+    format!("{:032x}", u128::from_be_bytes(*topic))
 }
 
 /// The path of a replica's note of one kind.

@@ -15,6 +15,7 @@ use logd_client_core::error::ConsumeError;
 use logd_client_core::{Admin, OffsetAt, PartitionInfo, TopicInfo, TopicSetting};
 use regex::Regex;
 use serde::Serialize;
+use uuid::Uuid;
 
 use super::offsets::{led, of_partitions};
 use super::readable;
@@ -375,7 +376,7 @@ async fn describe_one(
         settings: settings
             .ok()
             .map(|all| settings::shown(all, options.configs)),
-        id: uuid(&info.id),
+        id: Uuid::from_bytes(info.id).to_string(),
         internal: info.internal,
         topic: info.name,
     };
@@ -431,18 +432,6 @@ fn placed(place: &PartitionInfo) -> Partition {
     }
 }
 
-/// As `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx`.
-fn uuid(id: &[u8; 16]) -> String {
-    let mut text = String::with_capacity(36);
-    for (at, byte) in id.iter().enumerate() {
-        if matches!(at, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        text.push_str(&format!("{byte:02x}"));
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -478,7 +467,7 @@ mod tests {
             remote: Vec::new(),
             mirror: None,
             topic: "orders".into(),
-            id: uuid(&[0xab; 16]),
+            id: Uuid::from_bytes([0xab; 16]).to_string(),
             internal: false,
             size: [partition.size, orphan.size].into_iter().sum(),
             partitions: vec![partition, orphan],

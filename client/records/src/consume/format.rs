@@ -6,6 +6,8 @@
 use std::io::Write;
 use std::str::FromStr;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use logctl_common::terminal;
 use logd_client_core::ConsumedRecord;
 use logd_client_tools::inspect::times;
@@ -289,25 +291,8 @@ fn text(bytes: Option<&[u8]>) -> (Option<String>, Option<&'static str>) {
     match bytes.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
         None => (None, None),
         Some((_, Ok(text))) => (Some(text.to_owned()), None),
-        Some((bytes, Err(_))) => (Some(base64(bytes)), Some("base64")),
+        Some((bytes, Err(_))) => (Some(STANDARD.encode(bytes)), Some("base64")),
     }
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let byte = |at: usize| u32::from(group.get(at).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for digit in 0..4 {
-            let index = (bits >> (18 - 6 * digit)) & 63;
-            match digit <= group.len() {
-                true => text.push(char::from(DIGITS[index as usize])),
-                false => text.push('='),
-            }
-        }
-    }
-    text
 }
 
 #[cfg(test)]
@@ -403,15 +388,5 @@ mod tests {
         assert!(line.contains(r#""value":"/wA=""#), "{line}");
         assert!(line.contains(r#""value_encoding":"base64""#), "{line}");
         assert!(!line.contains("key_encoding"), "{line}");
-    }
-
-    #[test]
-    fn base64_is_as_the_standard_has_it() {
-        let known = [
-            "", "Zg==", "Zm8=", "Zm9v", "Zm9vYg==", "Zm9vYmE=", "Zm9vYmFy",
-        ];
-        for (length, expected) in known.iter().enumerate() {
-            assert_eq!(base64(&b"foobar"[..length]), *expected);
-        }
     }
 }

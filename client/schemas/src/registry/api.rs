@@ -9,7 +9,7 @@ use super::transport::{RegistryResponse, RegistrySource, escape_subject, refused
 use crate::error::{Error, one_line};
 use crate::schema::{Format, Schema};
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Resource {
     /// Each context counts its own IDs. The registry finds the context by the subject, or else takes the default one.
     Id { id: u32, subject: Option<String> },

@@ -3,8 +3,6 @@
 //! Java's parser accepts them, and a package never changes the encoding. The library's parser does not, so it gets such parts
 //! in hexadecimal.
 
-use std::fmt::Write;
-
 use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 use protox::Error;
 use protox::file::File;
@@ -75,9 +73,7 @@ fn escape(package: &str, out: &mut String) {
     for part in package.split('.') {
         if needs_escape(part) {
             *out += ESCAPE_PREFIX;
-            for byte in part.bytes() {
-                write!(out, "{byte:02x}").ok();
-            }
+            *out += &hex::encode(part);
         } else {
             *out += part;
         }
@@ -87,11 +83,8 @@ fn escape(package: &str, out: &mut String) {
 }
 
 fn unescape(name: &mut Option<String>) {
-    let original = |part: &str| {
-        let pairs = part.strip_prefix(ESCAPE_PREFIX)?.as_bytes().chunks(2);
-        let byte = |pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
-        String::from_utf8(pairs.map(byte).collect::<Option<_>>()?).ok()
-    };
+    let original =
+        |part: &str| String::from_utf8(hex::decode(part.strip_prefix(ESCAPE_PREFIX)?).ok()?).ok();
     if let Some(name) = name.as_mut().filter(|name| name.contains(ESCAPE_PREFIX)) {
         let parts = name
             .split('.')
