@@ -74,7 +74,7 @@ async fn embed_a_broker() -> Outcome {
     let client = Client::builder([broker.addr().to_string()])
         .connect()
         .await?;
-    logd::embedded::Broker::with_settings([("topics.auto_create", "false")])?;
+    logd::embedded::Broker::with_settings(&[("topics.auto_create", "false")])?;
     Ok(())
 }
 
@@ -127,8 +127,7 @@ async fn choose_a_consumer(client: Client) -> Outcome {
         .share_consumer("q")
         .max_records(1)
         .limit(1)
-        .build()
-        .await?;
+        .build()?;
     queue.next().await?;
     let mut consumer: Consumer = client.consumer().build();
     let _: Option<Processor> = None;
