@@ -73,6 +73,12 @@ pub enum Command {
         #[arg(long)]
         accept_data_loss: bool,
     },
+    /// Confirm that the ACLs, quotas and super users name certificates as Kafka does.
+    ///
+    /// Run it with the broker's configuration, if `config check` or the start lists entries that may use
+    /// the names of logd 0.1.0, and you have corrected or reviewed them. The broker may be running. Once
+    /// it has started, the cluster's other brokers need no confirmation of their own.
+    AcceptPrincipals,
     /// Replay the metadata log of the data directory, and print the result as JSON.
     ///
     /// For tests. The format is internal, and includes password hashes and secrets.

@@ -5,6 +5,7 @@
 pub mod cli;
 pub mod embedded;
 pub mod node;
+pub mod principals;
 
 mod admin;
 mod internal;

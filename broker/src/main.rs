@@ -11,6 +11,7 @@ use logd::node::logging;
 use logd::node::open_files;
 use logd::node::systemd;
 use logd::node::{Node, StartError, accept_stale_disk, recover_metadata, stored_metadata};
+use logd::principals::accept_principals;
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::LazyLock;
@@ -122,6 +123,10 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             accept_stale(&cli.settings.resolve()?, *accept_data_loss)
         }
         Some(Command::DumpMetadata) => say(&stored_metadata(&cli.settings.resolve()?)?),
+        Some(Command::AcceptPrincipals) => {
+            accept_principals(&cli.settings.resolve()?)?;
+            say("done: this data directory's principals will not be checked again\n")
+        }
         None => {
             let mut config = cli.settings.resolve()?;
             logging::start(&config)?;

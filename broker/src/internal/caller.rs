@@ -20,7 +20,7 @@ struct EncodedCaller {
     service: String,
     #[prost(string, tag = "2")]
     address: String,
-    /// The user's name, then its alias if it has one.
+    /// The first is the user's name. Release 0.1.5 may add a certificate's former name, which is ignored.
     #[prost(string, repeated, tag = "3")]
     names: Vec<String>,
     /// Instead of names: the service acts for itself.
@@ -46,11 +46,11 @@ impl InternalCaller {
 
     pub(super) fn encode(&self) -> Bytes {
         let is_super_user = self.principal.is_broker_service();
-        let names = self.principal.names().filter(|_| !is_super_user);
+        let name = (!is_super_user).then(|| self.principal.name().to_owned());
         let encoded = EncodedCaller {
             service: self.service.clone(),
             address: self.address.to_string(),
-            names: names.map(str::to_owned).collect(),
+            names: Vec::from_iter(name),
             is_super_user,
         };
         encoded.encode_to_vec().into()
@@ -60,8 +60,7 @@ impl InternalCaller {
         let encoded = EncodedCaller::decode(bytes).ok()?;
         let principal = match (encoded.is_super_user, encoded.names.as_slice()) {
             (true, []) => Principal::broker_service(&encoded.service),
-            (false, [name]) => Principal::user(name),
-            (false, [name, alias]) => Principal::user(name).with_alias(alias),
+            (false, [name, ..]) => Principal::user(name),
             _ => return None,
         };
         Some(Self {
@@ -85,11 +84,22 @@ mod tests {
             InternalCaller::super_user("console"),
             user(Principal::anonymous()),
             user(Principal::user("Broker:console")),
-            user(Principal::user("ann").with_alias("anne")),
+            user(Principal::user("ann")),
         ] {
             assert_eq!(InternalCaller::decode(&caller.encode()), Some(caller));
         }
         assert!(!Principal::user("Broker:console").is_broker_service());
         assert_eq!(InternalCaller::decode(b""), None);
+    }
+
+    #[test]
+    fn the_first_of_two_relayed_names_counts() {
+        let encoded = EncodedCaller {
+            address: "[::1]:4000".into(),
+            names: vec!["CN=a".into(), "CN=#140161".into()],
+            ..EncodedCaller::default()
+        };
+        let caller = InternalCaller::decode(&encoded.encode_to_vec()).unwrap();
+        assert_eq!(caller.principal, Principal::user("CN=a"));
     }
 }

@@ -80,7 +80,7 @@ pub(super) async fn create_first_users(
 /// Checks the files that authentication needs, for `config check`. Returns warnings.
 ///
 /// # Errors
-/// If a file would stop the start.
+/// If a file or a stored principal would stop the start.
 pub fn check_authentication(config: &Config) -> Result<Vec<String>, StartError> {
     config.oauth.as_ref().map(TokenVerifier::new).transpose()?;
     let mut warnings = match &config.kerberos {
@@ -91,6 +91,10 @@ pub fn check_authentication(config: &Config) -> Result<Vec<String>, StartError> 
         None => Vec::new(),
     };
     check_secret_files(config)?;
+    // `config check` warns of a data directory that it cannot read.
+    if let Ok((state, _)) = super::stored_config::stored_state(config) {
+        crate::principals::check_stored(config, &state)?;
+    }
     warnings.extend(super::jaas_users::check(config)?);
     match FirstUserList::read(&config.first_users) {
         Ok(_) => Ok(warnings),

@@ -34,6 +34,8 @@ pub enum StartError {
     FirstUsers(#[from] crate::login::FirstUsersError),
     #[error(transparent)]
     JaasUsers(#[from] super::JaasUsersError),
+    #[error(transparent)]
+    Principals(#[from] crate::principals::UnconfirmedPrincipals),
     #[error("{setting} {path}: {source}")]
     Encoding {
         setting: &'static str,

@@ -57,6 +57,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         &mut tasks,
     );
     let (member, keeper) = Box::pin(joining).await?;
+    Box::pin(crate::principals::check_at_start(&member)).await?;
     authentication::create_first_users(&member.config.first_users, &member.cluster).await?;
     Box::pin(super::jaas_users::apply(&member.config, &member.cluster)).await?;
     ports.admin_guard.follow(&member.settings);

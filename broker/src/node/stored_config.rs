@@ -83,7 +83,7 @@ pub(super) fn stored_users(config: &Config) -> io::Result<Arc<Users>> {
 }
 
 /// The metadata, and the ID of the disk.
-fn stored_state(config: &Config) -> io::Result<(Arc<ClusterState>, u128)> {
+pub(super) fn stored_state(config: &Config) -> io::Result<(Arc<ClusterState>, u128)> {
     let membership = MembershipFile::read(&DataDir::local(&config.node.data_dir));
     if membership
         .map_err(|error| io::Error::other(error.to_string()))?

@@ -1,4 +1,4 @@
-//! A certificate whose subject has two spellings: Kafka's, and that of logd up to 7423c59.
+//! A certificate whose subject has two spellings: Kafka's, and that of release 0.1.0.
 
 use crate::common::pki::{ADMIN, Pki, about, connect};
 use crate::common::requests::{create, fresh_batch, produce, produced};
@@ -9,10 +9,11 @@ use logd_proto::ErrorCode;
 use logd_proto::rpc::admin::RecoverPartitionRequest;
 use rcgen::{DnType, DnValue};
 use std::path::PathBuf;
+use std::process::Command;
 use tonic::Code;
 
 const KAFKA: &str = "User:CN=a_b";
-const LEGACY: &str = "User:CN=#1403615f62";
+const FORMER: &str = "User:CN=#1403615f62";
 
 fn t61_user(pki: &Pki) -> PathBuf {
     let mut params = about("", &[]);
@@ -22,7 +23,7 @@ fn t61_user(pki: &Pki) -> PathBuf {
 }
 
 #[tokio::test]
-async fn acls_match_either_spelling_and_a_deny_wins() {
+async fn acls_match_only_kafkas_spelling() {
     let pki = Pki::new();
     let broker = Broker::spawn_with(free_addresses(), "", &pki.closed(&pki.broker("kafka-1")));
     broker.wait();
@@ -30,9 +31,14 @@ async fn acls_match_either_spelling_and_a_deny_wins() {
     let mut user = connect(&t61_user(&pki), broker.kafka).await;
     for (topic, allow, deny, expected) in [
         ("a", KAFKA, "User:other", ErrorCode::None),
-        ("b", LEGACY, "User:other", ErrorCode::None),
-        ("c", KAFKA, LEGACY, ErrorCode::TopicAuthorizationFailed),
-        ("d", LEGACY, KAFKA, ErrorCode::TopicAuthorizationFailed),
+        (
+            "b",
+            FORMER,
+            "User:other",
+            ErrorCode::TopicAuthorizationFailed,
+        ),
+        ("c", KAFKA, FORMER, ErrorCode::None),
+        ("d", "User:*", KAFKA, ErrorCode::TopicAuthorizationFailed),
     ] {
         let acls = [
             Acl::allow(allow, Operation::Write, ResourceKind::Topic, topic),
@@ -54,26 +60,100 @@ async fn acls_match_either_spelling_and_a_deny_wins() {
 }
 
 #[tokio::test]
-async fn super_users_match_either_spelling_on_both_ports() {
-    for spelling in [KAFKA, LEGACY] {
-        let pki = Pki::new();
-        let mut settings = pki.closed(&pki.broker("kafka-1"));
-        settings.push(("LOGD_AUTH__SUPER_USERS", spelling.into()));
-        let broker = Broker::spawn_with(free_addresses(), "", &settings);
-        broker.wait();
-        let user = t61_user(&pki);
-        set(&user, broker.kafka, "logd.auth.acls", "on")
-            .await
-            .expect(spelling);
-        let request = RecoverPartitionRequest {
-            topic: "missing".into(),
-            dry_run: true,
-            ..RecoverPartitionRequest::default()
-        };
-        let response = operator(&user, broker.rpc)
-            .await
-            .recover_partition(request)
-            .await;
-        assert_eq!(code(response), Code::NotFound, "{spelling}");
+async fn a_super_user_in_kafkas_spelling_counts_on_both_ports() {
+    let pki = Pki::new();
+    let mut settings = pki.closed(&pki.broker("kafka-1"));
+    settings.push(("LOGD_AUTH__SUPER_USERS", KAFKA.into()));
+    let broker = Broker::spawn_with(free_addresses(), "", &settings);
+    broker.wait();
+    let user = t61_user(&pki);
+    set(&user, broker.kafka, "logd.auth.acls", "on")
+        .await
+        .expect("permitted");
+    let request = RecoverPartitionRequest {
+        topic: "missing".into(),
+        dry_run: true,
+        ..RecoverPartitionRequest::default()
+    };
+    let response = operator(&user, broker.rpc)
+        .await
+        .recover_partition(request)
+        .await;
+    assert_eq!(code(response), Code::NotFound);
+}
+
+const WITH_ACLS: [(&str, &str); 2] = [
+    ("LOGD_AUTH__ACLS", "on"),
+    ("LOGD_AUTH__SUPER_USERS", "User:ANONYMOUS"),
+];
+
+async fn broker_that_denies(principal: &str) -> Broker {
+    let broker = Broker::spawn_with(free_addresses(), "", &WITH_ACLS);
+    broker.wait();
+    let deny = Acl::allow(principal, Operation::Read, ResourceKind::Topic, "secret").denied();
+    let admin = client(&[broker.kafka], None).admin();
+    admin.create_acls(&[deny]).await.expect("an ACL");
+    broker
+}
+
+/// Makes the data directory look like one that only earlier releases have used.
+fn forget_check(broker: &Broker) {
+    std::fs::remove_file(broker.data.path().join("principals-checked")).expect("the marker");
+}
+
+fn accept_principals(data_dir: &std::path::Path) -> bool {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_logd"));
+    command
+        .arg("accept-principals")
+        .arg("--data-dir")
+        .arg(data_dir);
+    command.output().expect("logd runs").status.success()
+}
+
+#[tokio::test]
+async fn a_stored_deny_in_the_former_spelling_stops_the_start_until_it_is_confirmed() {
+    let mut broker = broker_that_denies(FORMER).await;
+    broker.terminate();
+    forget_check(&broker);
+    let checked = broker.config_check();
+    assert!(!checked.status.success());
+    for said in [
+        String::from_utf8_lossy(&checked.stderr).into_owned(),
+        broker.refused_start(),
+        broker.refused_start(),
+    ] {
+        for words in [FORMER, "\"secret\"", "logd accept-principals"] {
+            assert!(said.contains(words), "{said}");
+        }
     }
+    assert!(!accept_principals(tempfile::tempdir().unwrap().path()));
+    assert!(accept_principals(broker.data.path()));
+    assert!(broker.config_check().status.success());
+    broker.restart();
+    broker.kill_and_restart();
+}
+
+#[tokio::test]
+async fn an_ordinary_deny_needs_no_confirmation() {
+    let mut broker = broker_that_denies(KAFKA).await;
+    broker.terminate();
+    forget_check(&broker);
+    assert!(broker.config_check().status.success());
+    broker.restart();
+}
+
+#[tokio::test]
+async fn acls_created_after_the_check_stop_no_broker_that_has_the_same_rules() {
+    let mut first = broker_that_denies(FORMER).await;
+    first.kill_and_restart();
+    let seed = first.rpc.to_string();
+    let mut second = Broker::spawn_with(free_addresses(), &seed, &WITH_ACLS);
+    second.wait();
+
+    // No peer has made the check with these rules, so the broker judges the cluster's ACLs itself.
+    second.terminate();
+    forget_check(&second);
+    second.set("LOGD_AUTH__CERTIFICATE_RULES", "RULE:^CN=(.*)$/$1/");
+    let said = second.refused_start();
+    assert!(said.contains(FORMER), "{said}");
 }

@@ -781,6 +781,31 @@ fn a_restore_grants_no_access_that_its_source_refused() {
 }
 
 #[test]
+fn a_deny_that_may_no_longer_name_its_certificate_stops_a_restore() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let secured = [("auth.acls", "on"), ("auth.super_users", "User:ANONYMOUS")];
+    let lost = broker_at(&folder, &secured);
+    for line in [
+        "topic create orders -p 1 -c logd.backup.enable=true",
+        "acl deny User:CN=#1403615f62 --operation all --topic orders",
+        "backup now --timeout 3m",
+    ] {
+        run(&lost, line).code(0);
+    }
+    drop(lost);
+    let broker = broker_at(&folder, &secured);
+    run(&broker, "cluster restore")
+        .code(1)
+        .says("User:CN=#1403615f62")
+        .says("--accept-unenforced-acls");
+    run(
+        &broker,
+        "cluster restore --accept-unenforced-acls --timeout 3m",
+    )
+    .code(0);
+}
+
+#[test]
 fn a_missing_partition_of_a_deleted_topic_stops_its_restore() {
     let folder = tempfile::tempdir().expect("a folder");
     let broker = broker_at(&folder, &[]);

@@ -1,7 +1,6 @@
 //! How a certificate's subject becomes a user's name: `RULE:^CN=(.*?),.*$/$1/L,DEFAULT`.
 //!
 //! Promise: rules mean what they mean in Kafka. The first one whose pattern fits the whole subject counts.
-//! logd up to 7423c59 read rules in the dialect of the `regex` crate. The name that this gave remains an alias.
 
 use super::java_regex;
 use super::principal::Principal;
@@ -11,8 +10,6 @@ use regex::Regex;
 pub struct CertificateRules {
     text: String,
     rules: Vec<Rule>,
-    /// The same rules as logd up to 7423c59 read them; empty if they are invalid in that dialect.
-    legacy_rules: Vec<Rule>,
 }
 
 impl PartialEq for CertificateRules {
@@ -25,22 +22,37 @@ impl PartialEq for CertificateRules {
 enum Rule {
     /// The whole subject is the name.
     Default,
-    Replace {
-        /// Anchored at both ends: decides whether the rule applies.
-        pattern: Regex,
-        /// Kafka then replaces each match of the unanchored pattern. `None`: the subject is replaced as a whole.
-        unanchored: Option<Regex>,
-        by: String,
-        case: Case,
-    },
+    Replace(Replacement),
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Replacement {
+    pub written_pattern: String,
+    pub written_by: String,
+    /// Anchored at both ends: decides whether the rule applies.
+    pattern: Regex,
+    /// Kafka then replaces each match of the unanchored pattern.
+    pub unanchored: Regex,
+    /// In the syntax of the `regex` crate.
+    pub by: String,
+    case: Case,
 }
 
 impl Rule {
-    fn matches(&self, subject: &str) -> bool {
-        match self {
-            Rule::Default => true,
-            Rule::Replace { pattern, .. } => pattern.is_match(subject),
+    /// `None` if the rule does not fit.
+    fn name(&self, subject: &str) -> Option<String> {
+        let Rule::Replace(rule) = self else {
+            return Some(subject.to_owned());
+        };
+        if !rule.pattern.is_match(subject) {
+            return None;
         }
+        let name = java_regex::replace_all(&rule.unanchored, subject, &rule.by);
+        Some(match rule.case {
+            Case::AsIs => name,
+            Case::Lower => name.to_lowercase(),
+            Case::Upper => name.to_uppercase(),
+        })
     }
 }
 
@@ -61,23 +73,20 @@ pub enum RuleMistake {
         "the pattern {0:?} is not understood: {1}. Patterns that look ahead or behind are not possible here"
     )]
     Pattern(String, String),
+    #[error(
+        "the pattern {0:?} has a POSIX class, which Java reads as a list of its characters: write \\p{{Alnum}} for [[:alnum:]], and so on"
+    )]
+    PosixClass(String),
+    #[error(
+        "the replacement {0:?} is not valid in Kafka: write $1 for a group of the pattern, ${{name}} for a named group, and \\$ for a dollar sign"
+    )]
+    Replacement(String),
 }
 
 impl CertificateRules {
     /// # Errors
     /// The first rule that is none.
     pub fn parse(text: &str) -> Result<Self, RuleMistake> {
-        Ok(Self {
-            text: text.to_owned(),
-            rules: Self::parse_with(text, kafka_rule)?,
-            legacy_rules: Self::parse_with(text, legacy_rule).unwrap_or_default(),
-        })
-    }
-
-    fn parse_with(
-        text: &str,
-        compile_rule: impl Fn(&str, &str, Case) -> Result<Rule, RuleMistake>,
-    ) -> Result<Vec<Rule>, RuleMistake> {
         let (mut rules, mut rest) = (Vec::new(), text.trim());
         while !rest.is_empty() {
             // Kafka ignores empty rules.
@@ -112,55 +121,31 @@ impl CertificateRules {
                 None => return Err(wrong()),
             };
         }
-        Ok(rules)
+        let text = text.to_owned();
+        Ok(Self { text, rules })
     }
 
-    /// The principal of a certificate, from both spellings of its subject. `None`: no rule matches, and the certificate is
-    /// refused.
-    pub fn principal(&self, subject: &str, legacy_subject: &str) -> Option<Principal> {
-        // A rule that matches only in the legacy dialect, such as `\w+` on "José", keeps its subjects:
-        // a later rule could give them another user's name.
-        let first_match = |rules: &[Rule]| rules.iter().position(|rule| rule.matches(subject));
-        let legacy_rule = first_match(&self.legacy_rules);
-        if subject == legacy_subject
-            && legacy_rule.is_some()
-            && legacy_rule < first_match(&self.rules)
-        {
-            return apply(&self.legacy_rules, subject).map(|name| Principal::user(&name));
-        }
-        match (
-            apply(&self.rules, subject),
-            apply(&self.legacy_rules, legacy_subject),
-        ) {
-            (Some(name), Some(legacy)) => Some(Principal::user(&name).with_alias(&legacy)),
-            (name, legacy) => name.or(legacy).map(|name| Principal::user(&name)),
-        }
+    /// The rules as they were written.
+    pub fn as_str(&self) -> &str {
+        &self.text
     }
-}
 
-/// The name that the first matching rule gives.
-fn apply(rules: &[Rule], subject: &str) -> Option<String> {
-    rules.iter().find_map(|rule| match rule {
-        Rule::Default => Some(subject.to_owned()),
-        Rule::Replace {
-            pattern,
-            unanchored,
-            by,
-            case,
-        } => {
-            let found = pattern.captures(subject)?;
-            let mut name = String::new();
-            match unanchored {
-                Some(pattern) => name = java_regex::replace_all(pattern, subject, by),
-                None => found.expand(by, &mut name),
-            }
-            Some(match case {
-                Case::AsIs => name,
-                Case::Lower => name.to_lowercase(),
-                Case::Upper => name.to_uppercase(),
+    /// The principal of a certificate. `None`: no rule fits its subject, and the certificate is refused.
+    pub fn principal(&self, subject: &str) -> Option<Principal> {
+        let name = self.rules.iter().find_map(|rule| rule.name(subject))?;
+        Some(Principal::user(&name))
+    }
+
+    /// Each rule with a pattern, and whether it is the last of all rules.
+    pub(super) fn replacements(&self) -> impl Iterator<Item = (&Replacement, bool)> {
+        self.rules
+            .iter()
+            .zip(1..)
+            .filter_map(|(rule, nth)| match rule {
+                Rule::Default => None,
+                Rule::Replace(replacement) => Some((replacement, nth == self.rules.len())),
             })
-        }
-    })
+    }
 }
 
 /// `written`: the pattern as the operator wrote it, for the error.
@@ -175,33 +160,22 @@ fn compile(pattern: &str, written: &str) -> Result<Regex, RuleMistake> {
     })
 }
 
-/// A rule that is invalid in Kafka, such as one with `${1}`, keeps its legacy meaning.
-fn kafka_rule(pattern: &str, by: &str, case: Case) -> Result<Rule, RuleMistake> {
+fn compile_rule(pattern: &str, by: &str, case: Case) -> Result<Rule, RuleMistake> {
+    // Its subjects would fall through to a later rule, which could give them another user's name.
+    if java_regex::has_posix_bracket(pattern) {
+        return Err(RuleMistake::PosixClass(pattern.to_owned()));
+    }
     let translated = java_regex::translate(pattern);
-    let unanchored = match compile(&translated, pattern) {
-        Ok(unanchored) => unanchored,
-        Err(error) => return legacy_rule(pattern, by, case).or(Err(error)),
-    };
-    let Some(by) = java_regex::translate_replacement(by, &unanchored) else {
-        return legacy_rule(pattern, by, case);
-    };
-    Ok(Rule::Replace {
+    let unanchored = compile(&translated, pattern)?;
+    Ok(Rule::Replace(Replacement {
+        written_pattern: pattern.to_owned(),
+        written_by: by.to_owned(),
         pattern: compile(&format!("^(?:{translated})$"), pattern)?,
-        unanchored: Some(unanchored),
-        by,
+        by: java_regex::translate_replacement(by, &unanchored)
+            .ok_or_else(|| RuleMistake::Replacement(by.to_owned()))?,
+        unanchored,
         case,
-    })
-}
-
-fn legacy_rule(pattern: &str, by: &str, case: Case) -> Result<Rule, RuleMistake> {
-    // `$1a` would be a group called `1a`.
-    let group = Regex::new(r"\$(\d)").map_err(|_| RuleMistake::Shape(by.to_owned()))?;
-    Ok(Rule::Replace {
-        pattern: compile(&format!("^(?:{pattern})$"), pattern)?,
-        unanchored: None,
-        by: group.replace_all(by, "$${$1}").into_owned(),
-        case,
-    })
+    }))
 }
 
 /// What stands before the next slash without a backslash, and what stands behind it.
@@ -220,7 +194,8 @@ mod tests {
     use super::*;
 
     fn named(rules: &str, subject: &str) -> Option<String> {
-        apply(&CertificateRules::parse(rules).unwrap().rules, subject)
+        let principal = CertificateRules::parse(rules).unwrap().principal(subject);
+        principal.map(|principal| principal.name().to_owned())
     }
 
     #[test]
@@ -243,6 +218,11 @@ mod tests {
         assert!(wrong("RULE:a/b").contains("RULE:pattern/replacement/"));
         assert!(wrong("DEFAULTS").contains("DEFAULTS"));
         assert!(wrong("RULE:(?!a)b/c/").contains("look ahead"));
+        for by in ["${1}", "$name", "a$", "$$1"] {
+            let why = CertificateRules::parse(&format!("RULE:CN=(.*)/{by}/"));
+            assert_eq!(why, Err(RuleMistake::Replacement(by.into())));
+        }
+        assert!(wrong("RULE:^CN=([[:alnum:]]+)$/$1/,DEFAULT").contains(r"\p{Alnum}"));
     }
 
     #[test]
@@ -254,41 +234,14 @@ mod tests {
             let json = format!("[{}]", row.replace('\t', ","));
             let (rules, subject, kafka): (String, String, Option<String>) =
                 serde_json::from_str(&json).unwrap();
+            if rules.contains("[[:alpha:]]") {
+                let why = CertificateRules::parse(&rules);
+                assert!(matches!(why, Err(RuleMistake::PosixClass(_))));
+                return None;
+            }
             let name = named(&rules, &subject);
             (name != kafka).then_some((row, name))
         });
         assert_eq!(differences.collect::<Vec<_>>(), []);
-    }
-
-    #[test]
-    fn a_subject_does_not_fall_through_to_a_later_rule_after_an_upgrade() {
-        for (class, name) in [("[[:alnum:]]", "admin"), (r"\w", "José")] {
-            let rules = format!("RULE:^CN=({class}+),OU=ext$/ext-$1/,RULE:^CN=([^,]+),.*$/$1/");
-            let subject = format!("CN={name},OU=ext");
-            let principal = CertificateRules::parse(&rules)
-                .unwrap()
-                .principal(&subject, &subject);
-            assert_eq!(principal, Some(Principal::user(&format!("ext-{name}"))));
-        }
-    }
-
-    #[test]
-    fn the_legacy_name_remains_an_alias() {
-        for (rules, expected) in [
-            ("DEFAULT", &["CN=a", "CN=#140161"][..]),
-            ("RULE:CN=#140161/ann/", &["ann"]),
-            ("RULE:CN=#140161/ann/,DEFAULT", &["CN=a", "ann"]),
-            ("RULE:CN=a/ann/", &["ann"]),
-            ("RULE:CN=.*/ann/", &["ann"]),
-            ("RULE:.*/guest/", &["guestguest", "guest"]),
-            (r"RULE:CN=.*/a\/b/", &["a/b", r"a\/b"]),
-            ("RULE:CN=(.*)/${1}/", &["a", "#140161"]),
-        ] {
-            let principal = CertificateRules::parse(rules)
-                .unwrap()
-                .principal("CN=a", "CN=#140161")
-                .unwrap();
-            assert_eq!(principal.names().collect::<Vec<_>>(), expected, "{rules}");
-        }
     }
 }

@@ -46,6 +46,17 @@ pub(super) fn translate(pattern: &str) -> String {
     translator.output
 }
 
+/// Whether a pattern has a class such as `[:alnum:]`, which other dialects know and Java does not.
+pub(super) fn has_posix_bracket(pattern: &str) -> bool {
+    let mut names = POSIX_CLASSES
+        .iter()
+        .chain(&["Ascii", "Word"])
+        .map(|name| name.to_lowercase());
+    names.any(|name| {
+        pattern.contains(&format!("[:{name}:]")) || pattern.contains(&format!("[:^{name}:]"))
+    })
+}
+
 fn take_char(text: &mut &str) -> Option<char> {
     let mut chars = text.chars();
     let first = chars.next();

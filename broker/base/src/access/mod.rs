@@ -11,6 +11,7 @@ mod java_regex;
 mod kerberos_rules;
 mod principal;
 mod quotas;
+mod renamed;
 mod rules;
 #[cfg(test)]
 mod rules_tests;
@@ -37,5 +38,6 @@ pub use quotas::{
     Allowance, CONNECTION_RATE, CONSUMED, Entity, MUTATION_RATE, Meter, PRODUCED, QuotaChange,
     Quotas, REQUEST_PERCENTAGE, Sharers, Who,
 };
+pub use renamed::RenamedPrincipals;
 pub use rules::{Asker, Decision, Namespace, Policy, Resource, Rules, Why};
 pub use users::{StoredKeys, USER_BYTES_MAX, UserChange, Users};

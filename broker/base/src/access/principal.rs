@@ -18,16 +18,12 @@ const BROKER: &str = "Broker:";
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Principal {
     text: Arc<str>,
-    /// The principal that logd up to 7423c59 derived from the same certificate, if that differs. ACLs, super users and quotas
-    /// match either spelling.
-    alias: Option<Arc<str>>,
 }
 
 impl Principal {
     pub fn anonymous() -> Self {
         Self {
             text: ANONYMOUS.into(),
-            alias: None,
         }
     }
 
@@ -35,7 +31,6 @@ impl Principal {
     pub fn user(name: &str) -> Self {
         Self {
             text: format!("{USER}{name}").into(),
-            alias: None,
         }
     }
 
@@ -43,29 +38,11 @@ impl Principal {
     pub fn broker_service(service: &str) -> Self {
         Self {
             text: format!("{BROKER}{service}").into(),
-            alias: None,
         }
     }
 
     pub fn is_broker_service(&self) -> bool {
         self.text.starts_with(BROKER)
-    }
-
-    /// Adds the name that logd up to 7423c59 derived from the same certificate.
-    pub fn with_alias(self, name: &str) -> Self {
-        let alias = (name != self.name()).then(|| Self::user(name).text);
-        Self { alias, ..self }
-    }
-
-    /// [`Principal::as_str`], then the alias.
-    pub(super) fn spellings(&self) -> impl Iterator<Item = &str> {
-        std::iter::once(&*self.text).chain(self.alias.as_deref())
-    }
-
-    /// [`Principal::name`], then the alias's name.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.spellings()
-            .map(|text| text.strip_prefix(USER).unwrap_or(text))
     }
 
     pub fn as_str(&self) -> &str {

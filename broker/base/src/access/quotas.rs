@@ -207,16 +207,7 @@ impl Quotas {
         if !self.in_use.contains_key(key) {
             return None;
         }
-        let found = user
-            .names()
-            .filter_map(|name| self.ranked_limit(name, client, key));
-        let (_, limit, sharers) = found.min_by_key(|(rank, ..)| *rank)?;
-        Some((limit, sharers))
-    }
-
-    /// The quota for one spelling of a user's name, preceded by its rank; 0 is the most specific.
-    fn ranked_limit(&self, user: &str, client: &str, key: &str) -> Option<(usize, f64, Sharers)> {
-        let (user, client) = (Who::named(user), Who::named(client));
+        let (user, client) = (Who::named(user.name()), Who::named(client));
         let levels = [
             (Some(&user), Some(&client)),
             (Some(&user), Some(&Who::Any)),
@@ -227,7 +218,7 @@ impl Quotas {
             (None, Some(&client)),
             (None, Some(&Who::Any)),
         ];
-        levels.into_iter().enumerate().find_map(|(rank, level)| {
+        levels.into_iter().find_map(|level| {
             let entity = Entity {
                 user: level.0.cloned(),
                 client: level.1.cloned(),
@@ -244,7 +235,7 @@ impl Quotas {
                 client: own(level.1, &client),
                 ip: None,
             };
-            Some((rank, limit, sharers))
+            Some((limit, sharers))
         })
     }
 }
@@ -467,24 +458,6 @@ mod tests {
             assert!(
                 (590_000_000..=610_000_000).contains(&sent),
                 "{sent} by {bytes}"
-            );
-        }
-    }
-
-    #[test]
-    fn the_most_specific_quota_under_either_spelling_applies() {
-        let (mut quotas, user) = (Quotas::default(), Principal::user("new").with_alias("old"));
-        let ascending = [
-            ("*", None),
-            ("old", None),
-            ("new", None),
-            ("old", Some("shop")),
-        ];
-        for ((name, client), value) in ascending.into_iter().zip(1..) {
-            quotas.change(quota(Some(name), client, value));
-            assert_eq!(
-                quotas.limit(&user, "shop", PRODUCED).unwrap().0,
-                f64::from(value)
             );
         }
     }

@@ -93,8 +93,7 @@ pub struct Policy {
 
 impl Policy {
     pub fn is_super_user(&self, principal: &Principal) -> bool {
-        let mut spellings = principal.spellings();
-        principal.is_broker_service() || spellings.any(|text| self.super_users.contains(text))
+        principal.is_broker_service() || self.super_users.contains(principal.as_str())
     }
 }
 
@@ -140,7 +139,7 @@ impl Rule {
 
     fn is_about(&self, asker: Asker<'_>) -> bool {
         let principal = &self.acl.principal;
-        (principal == EVERYBODY || asker.principal.spellings().any(|own| own == principal))
+        (principal == EVERYBODY || principal == asker.principal.as_str())
             && self.host.holds(asker.host.to_canonical())
     }
 
@@ -342,18 +341,6 @@ impl Rules {
         resource: Resource<'_>,
     ) -> Decision {
         if policy.is_super_user(asker.principal) {
-            // Being a super user under one spelling does not lift a deny that names the other.
-            let mut spellings = asker.principal.spellings();
-            if let Some(other) = spellings.find(|name| !policy.super_users.contains(*name))
-                && let Some(deny) = self.about(resource.kind, resource.name).find(|rule| {
-                    rule.acl.principal == other && rule.is_about(asker) && rule.denies(operation)
-                })
-            {
-                return Decision {
-                    allowed: false,
-                    why: Why::Acl(deny.acl.clone()),
-                };
-            }
             return Decision {
                 allowed: true,
                 why: Why::SuperUser,

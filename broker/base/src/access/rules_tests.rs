@@ -287,23 +287,6 @@ proptest! {
     }
 }
 
-#[test]
-fn a_deny_of_one_spelling_binds_a_super_user_of_the_other() {
-    let principal = Principal::user("new").with_alias("old");
-    let asker = Asker {
-        principal: &principal,
-        host: IpAddr::from([127, 0, 0, 1]),
-    };
-    for (denied, allowed) in [("old", false), ("new", true), ("*", true)] {
-        let mut case = Case::of([deny(denied, Operation::Read, Kind::Topic, "t")]);
-        case.policy.super_users = ["User:new".to_owned()].into();
-        let decision =
-            case.rules
-                .decide(&case.policy, asker, Operation::Read, Resource::topic("t"));
-        assert_eq!(decision.allowed, allowed, "{denied}");
-    }
-}
-
 impl Case {
     fn with_asker<T>(who: &str, decide: impl FnOnce(Asker<'_>) -> T) -> T {
         decide(Asker {

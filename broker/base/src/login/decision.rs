@@ -116,8 +116,7 @@ impl PortKind {
 
 /// The principal of a certificate; `None` if no rule fits.
 pub fn certificate_principal(config: &Config, subject: &Subject) -> Option<Principal> {
-    let rules = &config.auth.certificate_rules;
-    rules.principal(&subject.name, &subject.legacy_name)
+    config.auth.certificate_rules.principal(&subject.name)
 }
 
 /// The console has no settings of its own for logins. It accepts what some open listener does, and anonymous viewers only on an

@@ -254,7 +254,7 @@ const ROWS: &[Row] = &[
     ("auth.super_users", "User:root", |c| !c.auth.policy.is_super_user(&Principal::anonymous())),
     ("auth.first_user_file", "users", |c| c.first_users.file.is_some()),
     ("auth.certificate_rules", "RULE:^CN=ann$/ann/", |c| match c.has_rpc_certificates() {
-        true => c.auth.certificate_rules.principal("CN=eve", "CN=eve").is_none(),
+        true => c.auth.certificate_rules.principal("CN=eve").is_none(),
         false => warns(c, "auth.certificate_rules"),
     }),
     ("tls.cert_file", "other.pem", |c| c.tls.is_some()),

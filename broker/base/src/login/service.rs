@@ -61,10 +61,7 @@ impl LoginService {
             let Some(subject) = subject(certificate) else {
                 return CertificateOwner::Unmapped("an unreadable subject".to_owned());
             };
-            match self
-                .certificate_rules
-                .principal(&subject.name, &subject.legacy_name)
-            {
+            match self.certificate_rules.principal(&subject.name) {
                 Some(principal) => CertificateOwner::Mapped(principal),
                 None => CertificateOwner::Unmapped(subject.name),
             }

@@ -34,23 +34,20 @@ const NAMED: [(&str, &str); 9] = [
 pub struct Subject {
     /// Kafka's spelling.
     pub name: String,
-    /// The spelling of logd up to 7423c59, which stored ACLs, quotas and settings may use. Usually equal to `name`.
-    pub legacy_name: String,
 }
 
 /// The subject of a DER certificate; `None` if the certificate cannot be parsed.
 pub fn subject(certificate: &[u8]) -> Option<Subject> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     Some(Subject {
-        name: format_name(certificate.subject(), attribute),
-        legacy_name: format_name(certificate.subject(), legacy_attribute),
+        name: format_name(certificate.subject()),
     })
 }
 
-fn format_name(name: &X509Name<'_>, format: fn(&AttributeTypeAndValue<'_>) -> String) -> String {
+fn format_name(name: &X509Name<'_>) -> String {
     let rdns = name
         .iter()
-        .map(|rdn| rdn.iter().map(format).collect::<Vec<_>>().join("+"));
+        .map(|rdn| rdn.iter().map(attribute).collect::<Vec<_>>().join("+"));
     let mut rdns: Vec<String> = rdns.collect();
     rdns.reverse();
     rdns.join(",")
@@ -71,19 +68,6 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     match (keyword(&oid), decode(tag, value.data)) {
         (Some(keyword), Some(text)) => format!("{keyword}={}", escape(&text)),
         (keyword, _) => hex_attribute(keyword.unwrap_or(&oid), tag, value.data),
-    }
-}
-
-/// Frozen: a change here changes whom existing ACLs match.
-fn legacy_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
-    let (oid, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
-    match (keyword(&oid), attribute.as_str()) {
-        (Some(keyword), Ok(text)) => format!("{keyword}={}", legacy_escape(text)),
-        (keyword, _) => hex_attribute(
-            keyword.unwrap_or(&oid),
-            value.header.tag().0 as u8,
-            value.data,
-        ),
     }
 }
 
@@ -134,9 +118,11 @@ fn escape(value: &str) -> String {
 }
 
 fn hex_attribute(name: &str, tag: u8, data: &[u8]) -> String {
-    let mut text = format!("{name}=#{tag:02x}{}", length(data.len()));
-    text.extend(data.iter().map(|byte| format!("{byte:02x}")));
-    text
+    format!(
+        "{name}=#{tag:02x}{}{}",
+        length(data.len()),
+        hex::encode(data)
+    )
 }
 
 /// A length as DER has it, in hexadecimal.
@@ -146,19 +132,6 @@ fn length(bytes: usize) -> String {
         0x80..0x100 => format!("81{bytes:02x}"),
         _ => format!("82{bytes:04x}"),
     }
-}
-
-fn legacy_escape(value: &str) -> String {
-    let last = value.chars().count().saturating_sub(1);
-    let mut text = String::with_capacity(value.len());
-    for (at, c) in value.chars().enumerate() {
-        let is_at_an_end = at == 0 || at == last;
-        if SPECIAL.contains(c) || c == ' ' && is_at_an_end {
-            text.push('\\');
-        }
-        text.push(c);
-    }
-    text
 }
 
 #[cfg(test)]
@@ -194,10 +167,9 @@ mod tests {
         assert_eq!(subject(b"no certificate"), None);
     }
 
-    fn formatted(hex: &str, format: fn(&AttributeTypeAndValue<'_>) -> String) -> String {
-        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-        let der: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
-        format_name(&X509Name::from_der(&der).unwrap().1, format)
+    fn formatted(hex: &str) -> String {
+        let der = hex::decode(hex).unwrap();
+        format_name(&X509Name::from_der(&der).unwrap().1)
     }
 
     #[test]
@@ -209,22 +181,7 @@ mod tests {
         assert!(!rows.is_empty());
         for (der, java) in rows {
             let java: String = serde_json::from_str(java).unwrap();
-            assert_eq!(formatted(der, attribute), java, "{der}");
-        }
-    }
-
-    #[test]
-    fn the_legacy_spelling_is_frozen() {
-        for (value, legacy) in [
-            ("1404615f312a", "CN=#1404615f312a"),
-            ("1e0400610062", "CN=#1e0400610062"),
-            ("120431323334", "CN=1234"),
-            ("0c0420206100", "CN=\\  a\0"),
-        ] {
-            assert_eq!(
-                formatted(&format!("300f310d300b0603550403{value}"), legacy_attribute),
-                legacy
-            );
+            assert_eq!(formatted(der), java, "{der}");
         }
     }
 }

@@ -297,6 +297,14 @@ impl Planner<'_> {
         self.response.warnings.extend(warnings);
         if has_acls {
             self.check_acls(&backup.settings).await?;
+            let auth = &context.settings.snapshot().config.auth;
+            if let Some(found) = auth.renamed_principals(&state.acls, &state.quotas) {
+                self.object(
+                    self.options.accept_unenforced_acls,
+                    format!("in the backup or in auth.super_users, {found}"),
+                    "pass --accept-unenforced-acls, and correct them before clients connect",
+                );
+            }
         }
         if let Some(replaced) = replaces.as_ref().filter(|_| has_file) {
             let own = context.cluster.view();

@@ -60,7 +60,7 @@ impl fmt::Debug for PasswordLogin {
 struct EncodedCredentials {
     #[prost(string, tag = "1")]
     peer: String,
-    /// The principal's name, then its alias if it has one.
+    /// The first is the user's name. Release 0.1.5 may add a certificate's former name, which is ignored.
     #[prost(string, repeated, tag = "2")]
     names: Vec<String>,
     #[prost(uint32, tag = "3")]
@@ -121,7 +121,7 @@ impl Credentials {
     pub fn encode(&self) -> Bytes {
         let mut encoded = EncodedCredentials {
             peer: self.peer.to_string(),
-            names: self.principal.names().map(str::to_owned).collect(),
+            names: vec![self.principal.name().to_owned()],
             from_console: self.from_console,
             is_subject_to_acls: self.is_subject_to_acls,
             ..EncodedCredentials::default()
@@ -148,11 +148,7 @@ impl Credentials {
     /// `None` if the bytes are malformed or name a proof that this build does not know.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let encoded = EncodedCredentials::decode(bytes).ok()?;
-        let principal = match encoded.names.as_slice() {
-            [name] => Principal::user(name),
-            [name, alias] => Principal::user(name).with_alias(alias),
-            _ => return None,
-        };
+        let principal = Principal::user(encoded.names.first()?);
         let proof = match encoded.proof {
             1 => Proof::PasswordRequired,
             2 => Proof::PasswordOptional,
@@ -202,7 +198,7 @@ mod tests {
         ] {
             let credentials = Credentials {
                 peer: "[::1]:4000".parse().unwrap(),
-                principal: Principal::user("ann").with_alias("anne"),
+                principal: Principal::user("ann"),
                 proof,
                 from_console: true,
                 is_subject_to_acls: true,
@@ -214,5 +210,17 @@ mod tests {
             );
         }
         assert_eq!(Credentials::decode(b""), None);
+    }
+
+    #[test]
+    fn the_first_of_two_relayed_names_counts() {
+        let encoded = EncodedCredentials {
+            peer: "[::1]:4000".into(),
+            names: vec!["CN=a".into(), "CN=#140161".into()],
+            proof: 4,
+            ..EncodedCredentials::default()
+        };
+        let credentials = Credentials::decode(&encoded.encode_to_vec()).unwrap();
+        assert_eq!(credentials.principal, Principal::user("CN=a"));
     }
 }

@@ -1,6 +1,6 @@
 //! `[auth]`: authentication and authorization.
 
-use crate::access::{CertificateRules, Policy};
+use crate::access::{CertificateRules, Policy, Quotas, RenamedPrincipals, Rules};
 use crate::config::convert::millis;
 use crate::config::described::Kind;
 use crate::config::error::ConfigError;
@@ -69,6 +69,23 @@ impl RawAuth {
     /// Whether `auth.open_ports` names this port.
     pub(crate) fn opens(&self, port: &str) -> bool {
         self.open_ports.iter().any(|open| open == port)
+    }
+}
+
+impl AuthConfig {
+    /// Those of the ACLs, quotas and super users that may use a name which their certificate no longer has.
+    pub fn renamed_principals(&self, acls: &Rules, quotas: &Quotas) -> Option<RenamedPrincipals> {
+        RenamedPrincipals::find(
+            &self.certificate_rules,
+            acls,
+            quotas,
+            &self.policy.super_users,
+        )
+    }
+
+    /// Brokers that have the same text give a certificate the same name.
+    pub fn mapping_rules_text(&self) -> &str {
+        self.certificate_rules.as_str()
     }
 }
 

@@ -186,10 +186,7 @@ fn an_empty_value_applies_where_it_has_a_meaning() {
         assert_eq!(loaded.unwrap().raw.kafka_names["log.cleanup.policy"], "");
     }
     let config = single("KAFKA_SSL_PRINCIPAL_MAPPING_RULES=").unwrap();
-    assert_eq!(
-        config.auth.certificate_rules.principal("CN=a", "CN=a"),
-        None
-    );
+    assert_eq!(config.auth.certificate_rules.principal("CN=a"), None);
     let none = "KAFKA_SASL_ENABLED_MECHANISMS=PLAIN\nKAFKA_LISTENER_NAME_OUT__SIDE_SASL_ENABLED_MECHANISMS=";
     let sasl = protocols("PLAINTEXT", "SASL_SSL");
     refused(in_image(&[&sasl, STORES, none], &[]), "names no mechanism");
