@@ -79,7 +79,6 @@ pub(crate) fn take(
             .for_each(|log| log.state.lock().unsaved = true);
         return outcome;
     }
-    engine.wal.replays_from(position.sequence);
     images.growing.iter().for_each(|segment| segment.name());
     let budget = (engine.options.wal_budget_bytes / engine.options.wal_file_bytes) as usize;
     // Keeps as many files as were in use: the next checkpoint will need about as many, and a new

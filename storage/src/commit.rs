@@ -178,9 +178,6 @@ impl Committer {
             self.give_up(engine, staged, &e);
             return;
         }
-        if staged.iter().any(|s| s.operation.is_of_format_2()) {
-            engine.wal.note_format_2(sequence);
-        }
         self.wal.end_group();
         let payload: usize = staged.iter().map(|s| s.operation.payload_len()).sum();
         let count = staged.len() as u64;

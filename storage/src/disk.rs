@@ -287,7 +287,7 @@ impl Disk {
     }
 
     /// From now on, while the disk is busy, large writes go straight to their segments instead of being written twice.
-    /// Until the disk is closed in order, builds that know only format 1 refuse it. A file system that reserves no space
+    /// The directory has format 2 from then on. A file system that reserves no space
     /// goes on as before: there, a synced write may find none for what others wrote, and that is final.
     ///
     /// # Errors
@@ -454,11 +454,7 @@ impl Disk {
                 what: "mark the clean end in",
                 path: engine.root.clone(),
                 source,
-            })?;
-        match engine.wal.needs_format_2() {
-            true => Ok(()),
-            false => self.0.change_format(identity::FORMAT_OLDEST),
-        }
+            })
     }
 }
 

@@ -117,9 +117,6 @@ impl<'a> Replay<'a> {
                     found.header.sequence
                 ),
             })?;
-            if operations.iter().any(|(_, o)| o.is_of_format_2()) {
-                self.engine.wal.note_format_2(found.header.sequence);
-            }
             for (op, (key, operation)) in (found.header.first_op..).zip(operations) {
                 self.bytes += operation.payload_len() as u64;
                 self.redo(op, key, operation)

@@ -147,18 +147,6 @@ impl Operation {
         DESCRIPTOR_BYTES + self.payload_len()
     }
 
-    /// Builds before format 2 take a group with such an operation for damaged.
-    pub fn is_of_format_2(&self) -> bool {
-        matches!(
-            self,
-            Operation::Begin { .. }
-                | Operation::Entry {
-                    placed: Some(_),
-                    ..
-                }
-        )
-    }
-
     fn describe(&self, key: LogKey) -> [u8; DESCRIPTOR_BYTES] {
         let mut b = [0; DESCRIPTOR_BYTES];
         b[4..8].copy_from_slice(&key.partition.to_le_bytes());

@@ -1,5 +1,4 @@
-//! Large writes that go straight to their segments: what only a segment has is found again, and an older build is kept
-//! away from it.
+//! Large writes that go straight to their segments: what only a segment has is found again.
 
 use crate::common::{ROOT, Rng, World, append_one, key, log_options, open, read};
 use logd_storage::inspect::{Directory, IfRunning, Payload, Severity};
@@ -100,7 +99,7 @@ fn a_block_that_a_power_cut_ruined_is_whole_again() {
 }
 
 #[test]
-fn the_format_rises_and_falls_again_when_the_disk_is_closed_in_order() {
+fn the_format_rises_with_the_bypass_and_stays() {
     let fs = SimFs::new(2);
     drop(open(&fs).unwrap());
     assert_eq!(format(&fs), "logd data directory, format 1\n");
@@ -119,7 +118,7 @@ fn the_format_rises_and_falls_again_when_the_disk_is_closed_in_order() {
     assert_eq!(read(&log).unwrap().entries.len(), 8);
     drop(log);
     disk.close().unwrap();
-    assert_eq!(format(&fs), "logd data directory, format 1\n");
+    assert_eq!(format(&fs), "logd data directory, format 2\n");
     assert_eq!(open(&fs).unwrap().logs(), [key(0)]);
 }
 
