@@ -2,7 +2,7 @@
 
 use super::Bound;
 use super::member::Member;
-use crate::cluster::{BrokerSpec, ClaimQueue, FeatureLevel, SpecOf, Topic};
+use crate::cluster::{BrokerSpec, ClaimQueue, SpecOf, Topic};
 use crate::config::address::join_host_port;
 use crate::config::start::Config;
 use crate::partition::PartitionSpec;
@@ -49,9 +49,6 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
     let producer_expiration_ms: crate::partition::Expiration =
         Arc::new(move || now.snapshot().config.kafka.producer_id_expiration_ms);
     let (cluster, claims) = (member.cluster.clone(), claims.clone());
-    let view = cluster.watch();
-    let has_producer_formats: crate::partition::FeatureGate =
-        Arc::new(move || view.borrow().features >= FeatureLevel::PRODUCER_EXPIRATION);
     let view = Arc::new(cluster.watch());
     let brokers = cluster.clone();
     let node_of = Arc::new(move |disk| brokers.view().node_of(disk));
@@ -83,7 +80,6 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
         },
         config: Arc::new(topic.config.over(&settings.snapshot().topics)),
         producer_expiration_ms: producer_expiration_ms.clone(),
-        has_producer_formats: has_producer_formats.clone(),
         tracked_producer_ids: {
             let (view, name) = (view.clone(), topic.name.clone());
             Arc::new(move || crate::cluster::tracked_producer_ids(&view.borrow(), &name))

@@ -79,9 +79,7 @@ pub use registry::{Registry, TopicReplicas};
 pub use replica::{Leadership, LogOffsets, MirrorPhase, NodeOf, epoch_of};
 pub use retention::keep as keep_retention;
 pub use scrub::keep as keep_scrubbed;
-pub use state::{
-    Clock, Expiration, FeatureGate, OpenTransaction, PartitionState, TrackedProducerIds,
-};
+pub use state::{Clock, Expiration, OpenTransaction, PartitionState, TrackedProducerIds};
 pub use subscribers::{ReadConditions, ReadyQueue, ScanSchedule, Subscribers};
 pub use tier::{LocalTier, RestoredLog, promote_survivor};
 pub use timestamps::{LogPosition, record_timestamps};
@@ -151,8 +149,6 @@ pub struct PartitionSpec {
     pub config: Arc<TopicConfig>,
     /// How long a silent producer is remembered, now.
     pub producer_expiration_ms: Expiration,
-    /// Whether all brokers read compact producer state, and expirations in the log.
-    pub has_producer_formats: FeatureGate,
     pub tracked_producer_ids: TrackedProducerIds,
     pub clock: Clock,
 }
@@ -222,7 +218,6 @@ impl Partition {
             progress.clone(),
             spec.clock,
             expiration,
-            spec.has_producer_formats,
             spec.tracked_producer_ids,
         );
         let replica = Arc::new(LocalReplica {

@@ -28,18 +28,18 @@ use tokio::sync::{Notify, watch};
 /// The log start moves to the offset in the payload (`i64`, big endian).
 pub const LOG_START: ControlKind = ControlKind::new(2);
 
-/// Replaces the [`Manifest`], if the one in the payload follows it. Needs feature level 13.
+/// Replaces the [`Manifest`], if the one in the payload follows it.
 pub const TIERED: ControlKind = ControlKind::new(3);
 
 /// Takes offsets at which a mirror's source has no records. If the payload is 1 instead of 0, the source has deleted them and
-/// everything before them. Needs feature level 14.
+/// everything before them.
 pub const MIRROR_SKIP: ControlKind = ControlKind::new(4);
 
-/// Nothing is mirrored after it. Needs feature level 14.
+/// Nothing is mirrored after it.
 pub const MIRROR_END: ControlKind = ControlKind::new(5);
 
 /// Producers whose last write is below the offset in the payload (`i64`, big endian) have expired. The log has no trustworthy
-/// times, so a replica that replays it cannot tell otherwise. Needs feature level 15.
+/// times, so a replica that replays it cannot tell otherwise.
 pub const EXPIRE_PRODUCERS: ControlKind = ControlKind::new(6);
 
 /// How often silent producers are looked for while batches come, as in Kafka
@@ -55,7 +55,7 @@ const STATE_WITH_MANIFEST: u8 = 3;
 const STATE_WITH_MIRROR_END: u8 = 4;
 /// Directly before a state of version 1 or 2 whose producers have the compact format.
 const STATE_WITH_COMPACT_PRODUCERS: u8 = 5;
-/// The forgotten producers, followed by a state of an earlier version. Only where there are any; needs feature level 16.
+/// The forgotten producers, followed by a state of an earlier version. Only where there are any.
 const STATE_WITH_FORGOTTEN_PRODUCERS: u8 = 6;
 
 /// Milliseconds since the epoch, from whoever owns the clock.
@@ -64,10 +64,7 @@ pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 /// How many milliseconds a silent producer is remembered, asked each time.
 pub type Expiration = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// Whether the cluster has reached a feature level, asked each time.
-pub type FeatureGate = Arc<dyn Fn() -> bool + Send + Sync>;
-
-/// The producers that a partition cannot have forgotten without recording it, asked each time. Empty below feature level 16.
+/// The producers that a partition cannot have forgotten without recording it, asked each time.
 pub type TrackedProducerIds = Arc<dyn Fn() -> Range<i64> + Send + Sync>;
 
 /// An open transaction.
@@ -224,10 +221,7 @@ pub struct PartitionState {
     transactions: TransactionStates,
     clock: Clock,
     producer_expiration_ms: Expiration,
-    has_producer_formats: FeatureGate,
     tracked_producer_ids: TrackedProducerIds,
-    /// A restored state has proved feature level 16, which this broker's metadata may not show yet.
-    has_restored_forgotten: bool,
     /// When silent producers are looked for next.
     expire_at_ms: i64,
     /// Producers may have expired since the last [`EXPIRE_PRODUCERS`].
@@ -240,7 +234,6 @@ impl PartitionState {
         progress: Arc<CommitProgress>,
         clock: Clock,
         producer_expiration_ms: Expiration,
-        has_producer_formats: FeatureGate,
         tracked_producer_ids: TrackedProducerIds,
     ) -> Self {
         // Everything above the log start is worth keeping, even if it has left the Raft log.
@@ -252,9 +245,7 @@ impl PartitionState {
             transactions: TransactionStates::default(),
             clock,
             producer_expiration_ms,
-            has_producer_formats,
             tracked_producer_ids,
-            has_restored_forgotten: false,
             expire_at_ms: 0,
             has_unlogged_expirations: false,
         }
@@ -380,9 +371,7 @@ impl PartitionState {
     }
 
     fn forget(&mut self, now_ms: i64, silence_ms: i64) {
-        if (self.has_producer_formats)() {
-            self.producers.set_format(ProducerFormat::Compact);
-        }
+        self.producers.set_format(ProducerFormat::Compact);
         self.has_unlogged_expirations |=
             self.producers
                 .expire(now_ms, silence_ms, &self.transactions);
@@ -417,16 +406,12 @@ impl PartitionState {
             (self.producer_expiration_ms)(),
             &self.transactions,
         );
-        let (kind, offset) = match (self.has_producer_formats)() {
-            true if any || self.has_unlogged_expirations => (EXPIRE_PRODUCERS, below),
-            // On this command, every release expires producers by its own clock.
-            false if any => (LOG_START, self.progress.log_start()),
-            _ => return None,
-        };
-        Some(Proposal::control(
-            kind,
-            Bytes::copy_from_slice(&offset.to_be_bytes()),
-        ))
+        (any || self.has_unlogged_expirations).then(|| {
+            Proposal::control(
+                EXPIRE_PRODUCERS,
+                Bytes::copy_from_slice(&below.to_be_bytes()),
+            )
+        })
     }
 
     fn apply_expiration(&mut self, mut payload: &[u8]) -> io::Result<()> {
@@ -506,9 +491,8 @@ impl PartitionState {
         }
     }
 
-    fn with_forgotten(&self, forgotten: &ForgottenProducers, state: Bytes) -> Bytes {
-        let has_level = || self.has_restored_forgotten || !(self.tracked_producer_ids)().is_empty();
-        if forgotten.is_empty() || !has_level() {
+    fn with_forgotten(forgotten: &ForgottenProducers, state: Bytes) -> Bytes {
+        if forgotten.is_empty() {
             return state;
         }
         let mut out = BytesMut::new();
@@ -563,7 +547,7 @@ impl Apply for PartitionState {
             &self.transactions,
         );
         let state = with_mirror_end(self.progress.mirror_end(), state);
-        self.with_forgotten(&self.producers.forgotten, state)
+        Self::with_forgotten(&self.producers.forgotten, state)
     }
 
     fn restore(&mut self, mut state: Bytes, _applied: Option<EntryId>) -> io::Result<()> {
@@ -578,7 +562,6 @@ impl Apply for PartitionState {
         self.progress.cursors.clear();
         self.progress.set_manifest(manifest);
         self.producers = producers;
-        self.has_restored_forgotten |= !forgotten.is_empty();
         self.producers.forgotten = forgotten;
         self.transactions = transactions;
         self.has_unlogged_expirations = high_watermark > log_start;
@@ -615,7 +598,7 @@ impl Apply for PartitionState {
         let log_start = manifest.map_or(log_start.min(end), |_| log_start);
         let state = encode(manifest, end, log_start, &producers, &transactions);
         let state = with_mirror_end(self.progress.mirror_end().filter(|at| *at <= end), state);
-        self.with_forgotten(&producers.forgotten, state)
+        Self::with_forgotten(&producers.forgotten, state)
     }
 }
 

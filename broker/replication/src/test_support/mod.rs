@@ -122,7 +122,6 @@ fn spec(clock: Clock) -> PartitionSpec {
         },
         on_role: Arc::new(|_| {}),
         config: Arc::new(TopicConfig::default()),
-        has_producer_formats: Arc::new(|| true),
         tracked_producer_ids: Arc::new(|| 0..i64::MAX),
         producer_expiration_ms: Arc::new(|| 1_000),
         clock,

@@ -10,7 +10,7 @@ pub enum ProducerFormat {
     #[default]
     Fixed,
     /// Zigzag varints: `id, epoch, seen, last offset or -1, batches`, then per batch
-    /// `first, last - first, base offset - last offset, timestamp - seen`. Needs feature level 15.
+    /// `first, last - first, base offset - last offset, timestamp - seen`.
     Compact,
 }
 

@@ -2,10 +2,10 @@ use super::expiration::ACTIVE_MS;
 use super::limits::ProducerLimits;
 use super::state::SequenceMatch;
 use super::*;
-use crate::partition::state::{CommitProgress, LOG_START};
+use crate::partition::state::CommitProgress;
 use crate::partition::tests::{numbered, open_with_clock, produce};
 use crate::partition::transactions_tests::records;
-use crate::partition::{Clock, MirrorPhase, Partition, PartitionState};
+use crate::partition::{MirrorPhase, Partition, PartitionState};
 use crate::raft::{Apply, Committed, ControlKind, EntryKind};
 use bytes::BytesMut;
 use logd_storage::{EntryId, Kind};
@@ -38,23 +38,13 @@ fn reloaded(producers: &ProducerStates) -> ProducerStates {
 
 /// The state of a new replica, which applies the whole log, or a snapshot and the rest, in one instant.
 fn new_replica(leader: &Partition, snapshot: Option<EntryId>) -> PartitionState {
-    replay(leader, snapshot, Arc::new(|| DAY_MS), 16)
-}
-
-fn replay(
-    leader: &Partition,
-    snapshot: Option<EntryId>,
-    clock: Clock,
-    level: u32,
-) -> PartitionState {
     let log = &leader.replica.log;
     let mut state = PartitionState::new(
         log.clone(),
         CommitProgress::new(),
-        clock,
+        Arc::new(|| DAY_MS),
         Arc::new(|| 1_000),
-        Arc::new(move || level >= 15),
-        Arc::new(move || 0..if level >= 16 { i64::MAX } else { 0 }),
+        Arc::new(|| 0..i64::MAX),
     );
     if let Some(point) = snapshot {
         let bytes = leader.raft().with_owner(|state| state.snapshot_at(point));
@@ -212,22 +202,7 @@ async fn a_new_replica_knows_only_the_leaders_producers_whatever_their_timestamp
 }
 
 #[tokio::test]
-async fn below_level_15_state_and_command_are_those_of_earlier_releases() {
-    let (_dir, leader, now) = open_with_clock().await;
-    produce(&leader, numbered(8, 0)).await.unwrap();
-    let clock = now.clone();
-    let held = replay(&leader, None, Arc::new(move || clock.load(Relaxed)), 14);
-    assert_eq!(held.capture()[0], 1);
-    assert!(held.expiration_command().is_none());
-    now.store(1_000, Relaxed);
-    assert_eq!(
-        held.expiration_command().map(|c| c.kind),
-        Some(EntryKind::Control(LOG_START))
-    );
-}
-
-#[tokio::test]
-async fn forgotten_producers_survive_replays_snapshots_and_checkpoints_from_level_16() {
+async fn forgotten_producers_survive_replays_snapshots_and_checkpoints() {
     let (_dir, leader, now) = open_with_clock().await;
     produce(&leader, numbered(8, 0)).await.unwrap();
     let before = leader.replica.log.bounds().last;
@@ -235,9 +210,8 @@ async fn forgotten_producers_survive_replays_snapshots_and_checkpoints_from_leve
     produce(&leader, numbered(9, 0)).await.unwrap();
     leader.writer().expire_producers().await.unwrap();
     let after = leader.replica.log.bounds().last;
-    // The last replica's metadata lags behind the snapshot that it receives.
-    for (snapshot, level) in [(None, 16), (before, 16), (after, 16), (after, 15)] {
-        let mut replica = replay(&leader, snapshot, Arc::new(|| DAY_MS), level);
+    for snapshot in [None, before, after] {
+        let mut replica = new_replica(&leader, snapshot);
         replica.restore(replica.capture(), after).unwrap();
         assert_eq!(ids(replica.producers()), [9]);
         let forgotten = &replica.producers().forgotten;
@@ -245,11 +219,6 @@ async fn forgotten_producers_survive_replays_snapshots_and_checkpoints_from_leve
             forgotten.contains(8) && !forgotten.contains(10),
             "{snapshot:?}"
         );
-    }
-    let held = replay(&leader, None, Arc::new(|| DAY_MS), 15);
-    assert_eq!(forgotten(held.producers()), [8]);
-    for state in [held.capture(), held.snapshot_at(after.unwrap())] {
-        assert_eq!(state[..2], [5, 1], "the versions that level 15 reads");
     }
 }
 
