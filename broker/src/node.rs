@@ -31,7 +31,6 @@ mod rescue;
 mod resources;
 mod restart;
 mod security_report;
-mod seeds;
 mod services;
 mod shared_addresses;
 mod stale_disk;

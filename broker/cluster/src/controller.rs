@@ -8,12 +8,11 @@
 use super::balance::measure::LoadBalancer;
 use super::balance::policy::{BalancerStatus, Decision, Observation, Policy, RoundOutcome};
 use super::balance::reports::LoadPlanError;
-use super::command_error::CommandError;
 use super::leaders::manager::LeadershipManager;
 use super::leaders::policy::transfer::TransferReason;
 use super::leaders::table::LeaderTable;
 use super::liveness::BrokerLiveness;
-use super::metadata::command::{BrokerInfo, Command, Duty, Refusal};
+use super::metadata::command::{BrokerInfo, Command, Duty};
 use super::metadata::features::Told;
 use super::metadata::level::FeatureLevel;
 use super::metadata::state::ClusterState;
@@ -39,9 +38,6 @@ const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Short, because the same task maintains the quorum, and soon tries again.
 const BIND_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Each seed that registers while a new cluster's feature level is proposed can cause one refusal.
-const INITIAL_LEVEL_ATTEMPTS: usize = 10;
 
 const BALANCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -70,7 +66,7 @@ impl Controller {
             view.borrow_and_update();
             if self.metadata.is_controller() {
                 self.adjust_quorum().await;
-                self.raise_feature_level().await;
+                self.raise_feature_level(false).await;
             }
             self.bind_certificates(&mut bindings).await;
             for (node, identity) in bindings.take_committed(&self.metadata.view()) {
@@ -125,32 +121,20 @@ impl Controller {
         }
     }
 
-    /// Raises the cluster's feature level as soon as every broker understands the next one.
-    pub(super) async fn raise_feature_level(&self) {
+    /// Raises the cluster's feature level as soon as every broker understands the next one. A new cluster
+    /// loses no way back by that, so nothing is logged for it.
+    pub(super) async fn raise_feature_level(&self, is_new_cluster: bool) {
         // `admits` need not be asked: the command is decided from the same state, and from who is connected.
         let next = |view: &ClusterState| {
             view.next_level(self.feature_level_limit(view), &self.supported_levels(view))
         };
         match self.metadata.append_with_current_settings(next).await {
-            Ok(false) => {}
-            Ok(true) => {
+            Ok(true) if !is_new_cluster => {
                 let level = self.metadata.view().features;
                 info!(%level, "the cluster's feature level is raised; a downgrade to a release without this level is no longer possible");
             }
+            Ok(_) => {}
             Err(error) => debug!(%error, "raising the feature level postponed"),
-        }
-    }
-
-    /// Raises a new cluster to this build's level. No downgrade was ever possible, so nothing is logged.
-    pub(super) async fn set_initial_feature_level(&self) {
-        let next =
-            |view: &ClusterState| view.next_level(self.feature_level_limit(view), &BTreeMap::new());
-        for _ in 0..INITIAL_LEVEL_ATTEMPTS {
-            match self.metadata.append_with_current_settings(next).await {
-                Err(CommandError::Refused(Refusal::OtherBrokers)) => {}
-                Ok(_) => return,
-                Err(error) => return debug!(%error, "raising the feature level postponed"),
-            }
         }
     }
 
@@ -203,9 +187,6 @@ impl Controller {
     /// so the controller binds its peers, and they bind the controller.
     async fn bind_certificates(&self, bindings: &mut ProposedBindings) {
         let view = self.metadata.view();
-        if view.features < FeatureLevel::ACCESS {
-            return;
-        }
         let role = self.metadata.group.role();
         let unbound = |disk: DiskId| {
             let node = view.node_of(disk)?;
@@ -311,9 +292,6 @@ impl Controller {
 
     /// The first reason not to move partitions now.
     pub(super) fn health_problem(&self, state: &ClusterState) -> Option<String> {
-        if state.features < FeatureLevel::GOSSIP {
-            return Some(LoadPlanError::FeatureLevel(state.features).to_string());
-        }
         for node in state.brokers.keys().copied() {
             if !self.liveness.is_alive(node) {
                 return Some(format!("broker {node} is down"));

@@ -283,12 +283,6 @@ impl Cluster {
         self.metadata.cluster_id()
     }
 
-    /// Whether an older broker or `node.feature_level_max` keeps the cluster below a level. Otherwise it is about to rise.
-    pub fn is_level_held(&self, why: &crate::metadata::level::AboveLevel) -> bool {
-        let held_at = self.controller.feature_level_max();
-        !why.older.is_empty() || (held_at != 0 && held_at < why.needed.number())
-    }
-
     pub fn node_id(&self) -> i32 {
         self.metadata.node_id()
     }

@@ -77,7 +77,6 @@ pub use load::report::{
     BrokerLoad, ImplausibleLoad, LOAD_SAMPLE_INTERVAL, LOAD_STALE_AFTER, LoadReport, LoadView,
 };
 pub use load::table::LoadTable;
-pub use membership::cluster_id::was_created_at_level_10;
 pub use membership::context::{BrokerContext, BrokerSpec};
 pub use membership::discovery::ClusterStartError;
 pub use membership::file::{MembershipFile, MembershipFileError, PendingMetadataChange};

@@ -7,12 +7,11 @@ use super::command_error::CommandError;
 use super::identity::BrokerIdentity;
 use super::lineage::{Lineage, MetadataSuperseded};
 use super::metadata::command::{
-    Answer, BrokerInfo, Command, Duty, MoveRefusal, PRODUCER_ID_BLOCK, Refusal, RemoteCommand,
-    UNASSIGNED,
+    Answer, BrokerInfo, Command, MoveRefusal, PRODUCER_ID_BLOCK, Refusal, RemoteCommand, UNASSIGNED,
 };
+use super::metadata::features::level_hold;
 use super::metadata::level::{AboveLevel, FeatureLevel};
 use super::metadata::machine::{Metadata, Outgrown, View, ViewPublisher, encode};
-use super::metadata::stale_plans::{assigns_replicas, stale_broker};
 use super::metadata::state::ClusterState;
 use super::takeover::refuse_takeover;
 use bytes::Bytes;
@@ -85,9 +84,6 @@ pub struct MetadataClient {
     peers: Peers,
     settings: DynamicConfig,
     compaction_error: Mutex<Option<ProposeError>>,
-    /// The brokers whose removal may be in the log, but is not applied. Locked from a command's check until it is
-    /// queued, so that no removal comes between the two.
-    removing: tokio::sync::Mutex<Vec<i32>>,
     /// Shared by the changes of broker settings that may be in the log, but are not applied. One of them may hold the
     /// feature level, so the level's rise is decided and queued under the exclusive lock.
     settings_changes: Arc<RwLock<()>>,
@@ -116,7 +112,6 @@ impl MetadataClient {
             peers,
             settings,
             compaction_error: Mutex::default(),
-            removing: tokio::sync::Mutex::default(),
             settings_changes: Arc::default(),
         }
     }
@@ -410,15 +405,6 @@ impl MetadataClient {
             }
         }
         match state.admits(command) {
-            Ok(())
-                if state.features < FeatureLevel::REPLICA_PLACEMENT
-                    && (assigns_replicas(command)
-                        || matches!(command, Command::RemoveBroker { .. })) =>
-            {
-                let appending = self.append_unless_stale(command, payload);
-                let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, appending).await;
-                outcome.unwrap_or(Err(ProposeError::Unknown))
-            }
             Ok(()) => {
                 let unapplied = self.lock_if_changes_settings(command).await;
                 let pending = self.group.propose(Proposal::data(payload, 1, -1)).await?;
@@ -431,44 +417,6 @@ impl MetadataClient {
                 leader: role.leader,
             }),
         }
-    }
-
-    /// Orders replica assignments and broker removals. An assignment after a removal is refused here, and a
-    /// removal after an assignment is refused when it is applied. From feature level 16, `apply` refuses both.
-    async fn append_unless_stale(
-        &self,
-        command: &Command,
-        payload: Bytes,
-    ) -> Result<(Answer, u64), ProposeError> {
-        let mut removing = self.removing.lock().await;
-        let role = self.group.role();
-        if !role.serving {
-            return Err(ProposeError::NotLeader {
-                leader: role.leader,
-            });
-        }
-        let state = self.view();
-        removing.retain(|node| state.duty(*node) == Duty::Leaving);
-        if let Some(node) = stale_broker(&state, command, &removing) {
-            return Ok((Answer::Refused(Refusal::UnknownBroker(node)), state.applied));
-        }
-        if let Command::RemoveBroker { node } = command {
-            if state.duty(*node) != Duty::Leaving {
-                let (node, partitions) = (*node, state.partitions_on(*node));
-                return Ok((
-                    Answer::Refused(Refusal::StillNeeded { node, partitions }),
-                    state.applied,
-                ));
-            }
-            if !removing.contains(node) {
-                removing.push(*node);
-            }
-        }
-        let unapplied = self.lock_if_changes_settings(command).await;
-        let proposal = Proposal::data(payload, 1, -1);
-        let pending = self.group.propose_in_term(proposal, role.term).await?;
-        drop(removing);
-        await_answer(release_when_resolved(unapplied, pending)).await
     }
 
     async fn lock_if_changes_settings(
@@ -509,6 +457,15 @@ impl MetadataClient {
     /// The level at which operators hold the cluster; 0 if they set nothing.
     pub(crate) fn feature_level_max(&self, state: &ClusterState) -> u32 {
         let settings = self.settings.snapshot_for(self.node_id(), &state.settings);
+        level_hold(
+            settings.config.node.feature_level_max,
+            self.local_feature_level_max(),
+        )
+    }
+
+    /// `node.feature_level_max` as this broker's own configuration has it, without the stored settings.
+    pub(crate) fn local_feature_level_max(&self) -> u32 {
+        let settings = self.settings.snapshot_for(self.node_id(), &Arc::default());
         settings.config.node.feature_level_max
     }
 

@@ -300,11 +300,6 @@ impl PeerRequestHandler for PeerRequestRouter {
                     None => rpc::TransferProbeResponse::default(),
                 })
             })),
-            Body::StandbyRequest(request) => {
-                let response = cluster.map(|cluster| cluster.leadership.describe_standby(&request));
-                let response = Body::StandbyResponse(response.unwrap_or_default());
-                Some(Box::pin(std::future::ready(response)))
-            }
             Body::ReplicaStatusRequest(request) => {
                 let response =
                     cluster.map(|c| replica_statuses(&c.failover, &c.registry, &request));

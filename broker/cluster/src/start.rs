@@ -5,6 +5,7 @@
 
 use super::handle::Cluster;
 use super::membership::announce::announce_address;
+use super::membership::baseline::await_baseline;
 use super::membership::context::{BrokerContext, BrokerSpec};
 use super::membership::discovery::{ClusterStartError, discover};
 use super::membership::file::MembershipFile;
@@ -26,8 +27,8 @@ use tracing::{info, warn};
 /// How long a new broker waits for the seeds that are about to join.
 const JOINING_SEEDS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns once this broker is registered and its metadata is current. `discovery` publishes its discovery
-/// status; seeds that cannot request it assume an older build.
+/// Returns once this broker is registered, its metadata is current, and the feature level is at the baseline.
+/// `discovery` publishes its discovery status.
 ///
 /// # Errors
 /// If this broker can never register. Transient causes are logged and waited out.
@@ -77,11 +78,25 @@ async fn enter_cluster(
     let metadata = Arc::new(open_metadata(context, &mode).await?);
     let cluster = Arc::new(Cluster::new(metadata.clone(), context));
     requests.open(&cluster);
+    let entering = async {
+        let node_id = register(&metadata, &spec, context, &mode).await?;
+        context.start_status.clear();
+        metadata.set_node_id(node_id);
+        context
+            .identity
+            .set_cluster(cluster.cluster_id(), Some(node_id));
+        if let Some(older) = mode.older_seeds() {
+            // The level must not rise above what these seeds understand.
+            await_registered(&cluster, older, Instant::now() + JOINING_SEEDS_TIMEOUT).await;
+        }
+        await_baseline(&cluster.controller, context, mode.older_seeds().is_some()).await?;
+        Ok::<_, ClusterStartError>(node_id)
+    };
     let node_id = tokio::select! {
         biased;
         // A level that is too high also ends the metadata group, but this error says better why.
         outgrown = metadata.outgrown() => return Err(outgrown.into()),
-        registered = register(&metadata, &spec, context, &mode) => registered?,
+        entered = Box::pin(entering) => entered?,
         surpassed = context.identity.superseded() => return Err(surpassed.into()),
         never = announce_address(&context.peers, &spec.seeds) => match never {},
         // After a restart of all brokers, none votes before the others have told it what it had
@@ -91,23 +106,11 @@ async fn enter_cluster(
         }
     };
     context.start_status.clear();
-    metadata.set_node_id(node_id);
-    // A new cluster serves no client before the features of its build are usable.
-    if let Some(older) = mode.older_seeds() {
-        // The level must not rise above what these seeds understand.
-        await_registered(&cluster, older, Instant::now() + JOINING_SEEDS_TIMEOUT).await;
-        cluster.controller.set_initial_feature_level().await;
-    } else if metadata.is_controller() {
-        cluster.controller.raise_feature_level().await;
-    }
     // Until the other seeds have registered, this broker would report a healthy cluster without them, and give new
-    // topics too few replicas. This wait comes second, because a witness joins only after the level has risen.
+    // topics too few replicas.
     if let Some(joining) = mode.joining_seeds() {
         await_registered(&cluster, joining, seeds_deadline).await;
     }
-    context
-        .identity
-        .set_cluster(cluster.cluster_id(), Some(node_id));
     let state = cluster.view();
     info!(
         cluster_id = cluster.cluster_id(),

@@ -4,7 +4,7 @@ use super::disk::{space_probe, watch_room};
 use super::member::Member;
 use super::ports::{Ports, RpcPort, stopped};
 use super::vitals::vitals;
-use super::{StartError, background, dynamic_config, now_ms, seeds, wiring};
+use super::{StartError, background, dynamic_config, now_ms, wiring};
 use crate::cluster::{
     self, BrokerContext, BrokerIdentity, BrokerSpec, ClaimQueue, DataDir, FeatureLevel,
     LeaderTable, PeerRequestRouter, SeedMonitor, StartStatus, SyncLatencies,
@@ -138,13 +138,12 @@ impl JoiningBroker {
         } = &environment;
         let leaders = Arc::new(LeaderTable::default());
         let stale_disk_check = cluster::StaleDiskCheck::new(disk.clone(), data_dir.clone());
-        let seeds = seeds::as_told(spec, data_dir);
         let identity = BrokerIdentity::new(
             environment.build,
             environment.disk_id,
             spec.start,
             disk.published_start(),
-            seeds,
+            spec.seeds.clone(),
         );
         let requests =
             PeerRequestRouter::new(identity.clone(), leaders.clone(), stale_disk_check.clone());
@@ -201,7 +200,8 @@ impl JoiningBroker {
         }
     }
 
-    /// Returns once the broker is registered and has the current metadata. [`open_partitions`] comes next.
+    /// Returns once the broker is registered and has the current metadata, at the baseline feature level or above.
+    /// [`open_partitions`] comes next.
     ///
     /// # Errors
     /// If the broker can never register.

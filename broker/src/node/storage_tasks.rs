@@ -3,14 +3,12 @@
 use super::dynamic_config::set;
 use super::member::Member;
 use super::{producer_expiration, storage_monitor};
-use crate::cluster::{Cluster, FeatureLevel};
 use crate::config::start::StorageConfig;
 use crate::partition::{CompactionSettings, keep_compacted, keep_retention, keep_scrubbed};
 use crate::raft::random_id;
 use crate::tasks::TaskSupervisor;
 use logd_base::blocking::run_blocking;
 use logd_storage::Disk;
-use std::sync::Arc;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -54,7 +52,7 @@ pub fn spawn_storage_tasks(member: &Member, tasks: &mut TaskSupervisor) {
     });
     producer_expiration::start(member, tasks);
     if member.config.storage.write_once {
-        tasks.spawn_once("wal-bypass", write_once(cluster.clone(), disk.clone()));
+        tasks.spawn_once("wal-bypass", write_once(disk.clone()));
     }
 }
 
@@ -75,14 +73,8 @@ fn follow<T: PartialEq + Send + Sync + 'static>(
     receiver
 }
 
-/// Lets large writes go straight to their segments, as soon as no broker can be started with a build that does not read
-/// such a disk.
-async fn write_once(cluster: Arc<Cluster>, disk: Disk) {
-    let mut view = cluster.watch();
-    let allowed = view.wait_for(|state| state.features >= FeatureLevel::FORMAT_2);
-    if allowed.await.is_err() {
-        return;
-    }
+/// Lets large writes go straight to their segments.
+async fn write_once(disk: Disk) {
     match run_blocking(move || disk.write_once()).await {
         Ok(Ok(())) => info!("large writes go straight to their segments while the disk is busy"),
         Ok(Err(error)) => warn!(%error, "the WAL bypass is disabled until the next start"),

@@ -397,7 +397,7 @@ impl Admin for OperatorService {
         let topic = view.topic(&wanted.topic).ok_or_else(unknown)?;
         let results = cluster
             .reassignments
-            .alter_replication_factor(&view, topic, wanted.replication_factor, wanted.dry_run)
+            .alter_replication_factor(topic, wanted.replication_factor, wanted.dry_run)
             .await
             .map_err(|e| status::replication_factor(&e))?;
         let moves = results.iter().map(|(m, r)| (m, status::refusal(r)));

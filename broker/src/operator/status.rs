@@ -65,7 +65,7 @@ pub fn replication_factor(error: &ReplicationFactorError) -> Status {
 
 pub fn load_plan(error: &LoadPlanError) -> Status {
     let code = match error {
-        LoadPlanError::FeatureLevel(_) | LoadPlanError::Reassigning(_) => Code::FailedPrecondition,
+        LoadPlanError::Reassigning(_) => Code::FailedPrecondition,
         LoadPlanError::Unreported { .. } | LoadPlanError::Unmeasured(_) => Code::Unavailable,
         LoadPlanError::Outdated => Code::Aborted,
         LoadPlanError::Stopped(_) => Code::Internal,

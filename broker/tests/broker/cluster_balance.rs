@@ -1,10 +1,10 @@
 //! Rebalancing by load, on request and continuously.
 
 use crate::common::requests::{SET, alter_or_try, ask, batch_of, now_ms, produce};
-use crate::common::{Broker, free_addresses, metric, until_seen};
+use crate::common::{Broker, metric, until_seen};
 use logd_proto::rpc::admin::*;
 use std::collections::BTreeSet;
-use tonic::{Code, Status};
+use tonic::Status;
 
 const BROKER: i8 = 4;
 const BATCH_BYTES: usize = 512 << 10;
@@ -192,27 +192,4 @@ async fn continuous_balancing_spreads_busy_leaders_and_pauses_while_a_broker_is_
     let paused = |m: &Broker| metric(m.admin, "logd_balancer_state{state=\"paused\"}");
     let total = async || members.iter().map(paused).sum::<f64>();
     until_seen("only the controller exports it", total, |sum| *sum == 1.0).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn balancing_by_load_waits_for_feature_level_9() {
-    let held = [
-        ("LOGD_NODE__FEATURE_LEVEL_MAX", "8"),
-        ("LOGD_BALANCE__ENABLE", "true"),
-    ];
-    let first = Broker::spawn_with(free_addresses(), "", &held);
-    first.wait();
-    let second = Broker::join(free_addresses(), &[first.rpc]);
-    until_seen("both meet", || second.brokers(), |b| *b == [1, 2]).await;
-    let refusal = plan(&second).await.expect_err("the level is too low");
-    assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal}");
-    balancer_reports(&second, "paused", "feature level 9").await;
-    let (code, message) = set(&first, "logd.balance.max_moves", "4").await;
-    assert!(
-        code != 0 && message.contains("feature level 9"),
-        "{message}"
-    );
-
-    assert_eq!(set(&first, "logd.node.feature_level_max", "0").await.0, 0);
-    assert_eq!(measured_plan(&second).await.brokers.len(), 2);
 }

@@ -3,25 +3,31 @@
 //! A process has the build that it is, so these brokers are parts of one that come to their cluster as a process
 //! does. Each has a runtime of its own: when it stops, everything of it is gone at once.
 
-use crate::common::{PATIENCE, free_addresses, grpc, until};
-use futures_util::future::BoxFuture;
+use crate::common::{self, LOG, PATIENCE, free_addresses, grpc, until, until_seen};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
 use logd::cluster::{
-    self, BUILD, BrokerContext, BrokerIdentity, BrokerLoad, BrokerSpec, Cluster, ClusterStartError,
-    Command, CommandError, FeatureLevel, LeaderTable, PeerRequestRouter, Refusal, StaleDiskCheck,
+    self, Alteration, BUILD, BrokerAlteration, BrokerContext, BrokerIdentity, BrokerInfo,
+    BrokerLoad, BrokerSpec, Cluster, ClusterStartError, Command, CommandError, ConfigChange,
+    DataDir, FeatureLevel, LeaderTable, METADATA_LOG, MembershipFile, Metadata, PeerRequestRouter,
+    Refusal, StaleDiskCheck, StartStatus,
 };
 use logd::config::live::ConfigPublisher;
 use logd::config::start::{Config, RawConfig};
 use logd::partition::Registry;
 use logd::peers::{
     FailureDetector, PeerAddress, PeerRequestHandler, PeerServerContext, PeerState, Peers,
-    RpcListener,
+    RpcListener, disk_id,
 };
-use logd::raft::{DiskId, Exchange, Links, Throttle};
+use logd::raft::{
+    CallError, DiskId, Exchange, Group, GroupSpec, Links, Proposal, Throttle, Timers, Transport,
+    unstamped,
+};
 use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::broker_client::BrokerClient;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_storage::vfs::RealFs;
-use logd_storage::{Captured, Disk, DiskOptions, OpenError, StateSource};
+use logd_storage::{Captured, Disk, DiskOptions, LogOptions, OpenError, StateSource};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,17 +39,31 @@ use tonic::service::Routes;
 /// How long a broker's tasks may take to end.
 const END: Duration = Duration::from_secs(5);
 
+/// A pretended later release.
+const NEXT: FeatureLevel = FeatureLevel::new(BUILD.number() + 1);
+
+/// The level of release 0.1.4, the last one below the baseline.
+const OUTDATED: FeatureLevel = FeatureLevel::new(17);
+
 /// Where a broker is, and what it finds there when it starts.
 struct Home {
     data: tempfile::TempDir,
     rpc: SocketAddr,
+    /// `node.feature_level_max` in its own configuration.
+    level_max: u32,
+    status: StartStatus,
 }
 
 impl Home {
     fn new() -> Self {
         let data = tempfile::tempdir().expect("a folder");
         let [_, _, rpc] = free_addresses();
-        Self { data, rpc }
+        Self {
+            data,
+            rpc,
+            level_max: 0,
+            status: StartStatus::default(),
+        }
     }
 }
 
@@ -75,15 +95,25 @@ fn open(home: &Home) -> Disk {
     }
 }
 
-/// Closes a disk whose owners are gone, or are about to be.
-fn close(disk: Disk, runtime: Runtime) {
-    let closed = disk.clone().close();
+/// Closes disks whose owners are gone, or are about to be.
+fn close(disks: &[Disk], runtime: Runtime) {
+    let closed: Vec<_> = disks.iter().map(|disk| disk.clone().close()).collect();
     runtime.shutdown_timeout(END);
     // A log and its owner hold each other; a process that ends does not mind, ours goes on.
-    for log in disk.logs().into_iter().filter_map(|k| disk.log(k)) {
-        log.set_state_source(Arc::new(Nobody));
+    for disk in disks {
+        for log in disk.logs().into_iter().filter_map(|k| disk.log(k)) {
+            log.set_state_source(Arc::new(Nobody));
+        }
     }
-    closed.expect("a clean end");
+    closed.into_iter().for_each(|end| end.expect("a clean end"));
+}
+
+fn runtime() -> Runtime {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .expect("a runtime")
 }
 
 impl Broker {
@@ -93,11 +123,7 @@ impl Broker {
         build: FeatureLevel,
         seeds: &[SocketAddr],
     ) -> Result<Self, ClusterStartError> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()
-            .expect("a runtime");
+        let runtime = runtime();
         let disk = open(home);
         match runtime.block_on(come(home, build, seeds, &disk)) {
             Ok(cluster) => Ok(Self {
@@ -106,7 +132,7 @@ impl Broker {
                 cluster,
             }),
             Err(error) => {
-                close(disk, runtime);
+                close(&[disk], runtime);
                 Err(error)
             }
         }
@@ -115,7 +141,7 @@ impl Broker {
     fn stop(self) {
         self.runtime.block_on(self.cluster.metadata.close());
         drop(self.cluster);
-        close(self.disk, self.runtime);
+        close(&[self.disk], self.runtime);
     }
 
     fn level(&self) -> FeatureLevel {
@@ -138,7 +164,7 @@ async fn come(
     seeds: &[SocketAddr],
     disk: &Disk,
 ) -> Result<Arc<Cluster>, ClusterStartError> {
-    let data_dir = cluster::DataDir::local(home.data.path());
+    let data_dir = DataDir::local(home.data.path());
     let seeds: Vec<String> = seeds.iter().map(ToString::to_string).collect();
     let (own, leaders) = (disk.identity(), Arc::new(LeaderTable::default()));
     let stale_disk_check = StaleDiskCheck::new(disk.clone(), data_dir.clone());
@@ -170,7 +196,9 @@ async fn come(
         throttle: Throttle::new(0),
     };
     let registry = Arc::new(Registry::default());
-    let config = Config::try_from(RawConfig::default()).expect("settings");
+    let mut raw = RawConfig::default();
+    raw.node.feature_level_max = home.level_max;
+    let config = Config::try_from(raw).expect("settings");
     let around = BrokerContext {
         disk: disk.clone(),
         data_dir: data_dir.clone(),
@@ -182,7 +210,7 @@ async fn come(
         peers,
         links,
         settings: ConfigPublisher::new(config).1,
-        start_status: Default::default(),
+        start_status: home.status.clone(),
     };
     let spec = BrokerSpec {
         start,
@@ -249,7 +277,9 @@ fn explains(why: &str, build: FeatureLevel, level: FeatureLevel) {
     }
 }
 
-fn an_upgrade(old: FeatureLevel, new: FeatureLevel) {
+#[test]
+fn brokers_are_upgraded_one_by_one() {
+    let (old, new) = (BUILD, NEXT);
     let homes = [Home::new(), Home::new(), Home::new()];
     let seeds: Vec<SocketAddr> = homes.iter().map(|h| h.rpc).collect();
     let mut brokers = found(&homes, old, &seeds);
@@ -312,20 +342,10 @@ fn an_upgrade(old: FeatureLevel, new: FeatureLevel) {
 }
 
 #[test]
-fn brokers_from_before_there_were_levels_are_upgraded_one_by_one() {
-    an_upgrade(FeatureLevel::FIRST, BUILD);
-}
-
-#[test]
-fn this_build_is_the_older_one_once() {
-    an_upgrade(BUILD, FeatureLevel::new(BUILD.number() + 1));
-}
-
-#[test]
 fn heartbeats_and_gossip_work_across_an_upgrade() {
     let homes = [Home::new(), Home::new(), Home::new()];
     let seeds: Vec<SocketAddr> = homes.iter().map(|h| h.rpc).collect();
-    let mut brokers = found_by(&[BUILD, BUILD, FeatureLevel::TREE], &homes, &seeds);
+    let mut brokers = found_by(&[NEXT, NEXT, BUILD], &homes, &seeds);
     let load = watch::Sender::new(BrokerLoad {
         disk_total_bytes: 1_000,
         ..BrokerLoad::default()
@@ -351,7 +371,7 @@ fn heartbeats_and_gossip_work_across_an_upgrade() {
         };
         brokers.iter().all(|at| heard_of(at) == 3)
     });
-    until("each knows only its own load", || known(&brokers) == 3);
+    until("all know every load", || known(&brokers) == 9);
 
     let old = brokers.pop().expect("three");
     let disk = old.cluster.disk();
@@ -361,7 +381,7 @@ fn heartbeats_and_gossip_work_across_an_upgrade() {
             .iter()
             .all(|b| !b.cluster.peers.detector().is_reachable_indirectly(disk))
     });
-    brokers.push(Broker::start(&homes[2], BUILD, &seeds).expect("a start"));
+    brokers.push(Broker::start(&homes[2], NEXT, &seeds).expect("a start"));
     spread(&brokers[2]);
     until("all know every load", || known(&brokers) == 9);
     load.send_modify(|load| load.disk_free_bytes = 1_001);
@@ -498,13 +518,13 @@ fn whoever_is_below_the_others_level_is_not_connected_to() {
 
 #[test]
 fn brokers_of_different_builds_found_one_cluster_that_all_understand() {
-    let older = FeatureLevel::new(BUILD.number() - 1);
+    let older = BUILD;
     // The first founds, by its address: once it is the older one, once another.
     for old in [0, 2] {
         let mut homes = [Home::new(), Home::new(), Home::new()];
         homes.sort_by_key(|h| h.rpc.to_string());
         let seeds: Vec<SocketAddr> = homes.iter().map(|h| h.rpc).collect();
-        let mut builds = [BUILD; 3];
+        let mut builds = [NEXT; 3];
         builds[old] = older;
         let brokers = found_by(&builds, &homes, &seeds);
         until("all are at the older level", || {
@@ -512,4 +532,245 @@ fn brokers_of_different_builds_found_one_cluster_that_all_understand() {
         });
         brokers.into_iter().for_each(Broker::stop);
     }
+}
+
+fn hold_at(level: u32) -> Alteration {
+    let change = ConfigChange::Set(level.to_string());
+    Alteration {
+        replace: false,
+        changes: [("logd.node.feature_level_max".into(), change)].into(),
+    }
+}
+
+#[test]
+fn a_stored_hold_outlasts_a_restart_of_the_controller() {
+    let mut home = Home::new();
+    let store = |broker: &Broker, level| {
+        let stored = broker
+            .cluster
+            .metadata
+            .propose(Command::AlterBrokers(BrokerAlteration {
+                broker: None,
+                alteration: hold_at(level),
+                lists: BTreeMap::new(),
+            }));
+        broker.runtime.block_on(stored).expect("a change");
+    };
+    let broker = Broker::start(&home, BUILD, &[]).expect("a start");
+    store(&broker, BUILD.number());
+    broker.stop();
+    // From the baseline on, the stored value also wins over a local one.
+    for level_max in [0, NEXT.number()] {
+        home.level_max = level_max;
+        let broker = Broker::start(&home, NEXT, &[]).expect("an upgrade");
+        assert_eq!(broker.level(), BUILD);
+        broker.stop();
+    }
+    let broker = Broker::start(&home, NEXT, &[]).expect("a restart");
+    store(&broker, 0);
+    until("the level rises", || broker.level() == NEXT);
+    broker.stop();
+}
+
+/// Connects Raft groups within the process.
+struct InProcess(BTreeMap<DiskId, Exchange>);
+
+impl Transport for InProcess {
+    fn call(
+        &self,
+        message: rpc::GroupMessage,
+        _: Duration,
+    ) -> BoxFuture<'static, Result<rpc::group_message::Kind, CallError>> {
+        self.0[&message.to].deliver(message).map(Ok).boxed()
+    }
+}
+
+/// The data of three stopped brokers of the outdated build, which all vote. `hold` is stored, unless it is 0.
+fn outdated_cluster(hold: u32) -> [Home; 3] {
+    let (homes, runtime) = ([Home::new(), Home::new(), Home::new()], runtime());
+    let disks = homes.each_ref().map(open);
+    let info = |at: usize| BrokerInfo {
+        id: at as i32 + 1,
+        replica: disk_id(disks[at].identity().id),
+        start: 0,
+        rack: None,
+        listeners: BTreeMap::new(),
+        rpc: homes[at].rpc.to_string(),
+        features: OUTDATED,
+    };
+    let brokers = [0, 1, 2].map(info);
+    let mut commands = vec![Command::Found {
+        cluster: "outdated".into(),
+    }];
+    commands.extend(brokers.clone().map(Command::RegisterBroker));
+    commands.push(Command::RaiseFeatureLevel {
+        level: OUTDATED,
+        starts: brokers.iter().map(|b| (b.replica, b.start)).collect(),
+    });
+    commands.extend((hold > 0).then(|| {
+        Command::AlterBrokers(BrokerAlteration {
+            broker: None,
+            alteration: hold_at(hold),
+            lists: BTreeMap::new(),
+        })
+    }));
+    runtime.block_on(write_metadata(&disks, &commands));
+    close(&disks, runtime);
+    for (home, broker) in homes.iter().zip(&brokers) {
+        let others = brokers.iter().filter(|other| other.id != broker.id);
+        let membership = MembershipFile {
+            cluster_id: "outdated".into(),
+            node_id: broker.id,
+            address: None,
+            peers: others.map(|b| (b.replica, (b.id, b.rpc.clone()))).collect(),
+            starts: BTreeMap::new(),
+            lineage: Default::default(),
+            unfinished: None,
+        };
+        let written = membership.write(&DataDir::local(home.data.path()));
+        written.expect("a membership file");
+    }
+    homes
+}
+
+/// Founds a metadata group of these disks, and replicates the commands to all of them.
+async fn write_metadata(disks: &[Disk], commands: &[Command]) {
+    let id = |disk: &Disk| disk_id(disk.identity().id);
+    let exchange = || {
+        Exchange::new(
+            Arc::new(|_| true),
+            Arc::new(|| true),
+            Arc::new(Default::default),
+        )
+    };
+    let transport = Arc::new(InProcess(
+        disks.iter().map(|disk| (id(disk), exchange())).collect(),
+    ));
+    let mut groups = Vec::new();
+    for (nth, disk) in disks.iter().enumerate() {
+        let spec = GroupSpec {
+            name: "metadata".into(),
+            replica: id(disk),
+            founders: (nth == 0).then(|| disks.iter().map(id).collect()),
+            stamp: Arc::new(unstamped),
+            timers: Timers::Own,
+            floor: 0,
+            generation: 0,
+            begins: 0,
+            client_data: false,
+            links: Links {
+                transport: transport.clone(),
+                exchange: transport.0[&id(disk)].clone(),
+                throttle: Throttle::new(0),
+            },
+            on_role: Arc::new(|_| {}),
+        };
+        let log = disk.open_log(METADATA_LOG, LogOptions::default());
+        let opened = Group::open(spec, log.expect("a log"), Metadata::new(OUTDATED).0);
+        groups.push(Box::pin(opened).await.expect("a group"));
+    }
+    for command in commands {
+        let payload = bytes::Bytes::from(serde_json::to_vec(command).expect("JSON"));
+        // Each of the commands may be repeated after a change of the leader.
+        let commit = async || {
+            let leader = groups.iter().find(|group| group.is_serving())?;
+            let pending = leader.propose(Proposal::data(payload.clone(), 1, -1));
+            Some(pending.await.ok()?.await.ok()?.index)
+        };
+        let index = until_seen("a commit", commit, Option::is_some).await;
+        for group in &groups {
+            assert!(group.wait_applied(index.expect("an index"), PATIENCE).await);
+        }
+    }
+    join_all(groups.iter().map(Group::close)).await;
+}
+
+/// Starts the brokers together, and stops them once each of the first `waiting` says that it waits for `text`.
+fn until_waiting(brokers: &[(&Home, FeatureLevel, &[SocketAddr])], waiting: usize, text: &str) {
+    let runtime = runtime();
+    let disks: Vec<Disk> = brokers.iter().map(|(home, ..)| open(home)).collect();
+    let starts = brokers.iter().zip(&disks);
+    let starts =
+        starts.map(|((home, build, seeds), disk)| Box::pin(come(home, *build, seeds, disk)));
+    let reasons = async || {
+        let homes = brokers[..waiting].iter().map(|(home, ..)| home);
+        homes
+            .map(|home| home.status.waiting_for().unwrap_or_default())
+            .collect::<Vec<_>>()
+    };
+    runtime.block_on(async {
+        tokio::select! {
+            (ended, ..) = futures_util::future::select_all(starts) => panic!("a start has ended: {ended:?}"),
+            _ = until_seen(text, reasons, |all| all.iter().all(|why| why.contains(text))) => {}
+        }
+    });
+    close(&disks, runtime);
+}
+
+/// Starts the first two brokers with this build, and then the third.
+fn rise_without_the_third(homes: &[Home; 3]) {
+    let start = |home| Broker::start(home, BUILD, &[]).expect("a start");
+    let mut brokers: Vec<Broker> = std::thread::scope(|scope| {
+        let starts = [0, 1].map(|at| scope.spawn(move || start(&homes[at])));
+        starts.map(|s| s.join().expect("a broker")).into()
+    });
+    for broker in &brokers {
+        assert_eq!(broker.level(), FeatureLevel::BASELINE);
+        assert_eq!(broker.cluster.view().brokers.len(), 3);
+    }
+    let seeds = [homes[0].rpc];
+    explains(
+        &refusal(Broker::start(&homes[2], OUTDATED, &seeds)),
+        OUTDATED,
+        FeatureLevel::BASELINE,
+    );
+    brokers.push(start(&homes[2]));
+    brokers.into_iter().for_each(Broker::stop);
+}
+
+#[test]
+fn outdated_data_rises_to_the_baseline_while_one_of_three_brokers_is_absent() {
+    rise_without_the_third(&outdated_cluster(0));
+}
+
+#[test]
+fn a_stored_hold_below_the_baseline_waits_until_any_broker_overrides_it() {
+    for overriding in [0, 1] {
+        let mut homes = outdated_cluster(OUTDATED.number());
+        let two = [0, 1].map(|at| (&homes[at], BUILD, &[][..]));
+        until_waiting(
+            &two,
+            2,
+            "node.feature_level_max is 17, and the cluster is at level 17",
+        );
+        homes[overriding].level_max = FeatureLevel::BASELINE.number();
+        rise_without_the_third(&homes);
+    }
+}
+
+#[test]
+fn a_new_broker_does_not_join_an_outdated_seed() {
+    let (new, old) = (Home::new(), Home::new());
+    let brokers = [(&new, BUILD, &[old.rpc][..]), (&old, OUTDATED, &[][..])];
+    until_waiting(&brokers, 1, "stop all brokers, then start the new build");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_that_is_held_below_the_baseline_says_why_and_can_be_stopped() {
+    const LEVEL_MAX: &str = "LOGD_NODE__FEATURE_LEVEL_MAX";
+    let log = tempfile::NamedTempFile::new().expect("a file");
+    let settings = [
+        (LEVEL_MAX, "17"),
+        (LOG, log.path().to_str().expect("UTF-8")),
+    ];
+    let mut broker = common::Broker::spawn_with(free_addresses(), "", &settings);
+    until("it says why it waits", || {
+        let logged = std::fs::read_to_string(log.path());
+        logged.is_ok_and(|logged| logged.contains("node.feature_level_max is 17"))
+    });
+    assert!(broker.get("/readyz").starts_with("HTTP/1.1 503"));
+    assert_eq!(broker.terminate().0.code(), Some(143));
+    broker.set(LEVEL_MAX, "18");
+    broker.restart();
+    broker.create("served", &[&[1]]).await;
 }

@@ -8,7 +8,6 @@ use logd_proto::{ErrorCode, message};
 use tonic::Code;
 
 const OFFSETS: &str = "__consumer_offsets";
-const LEVEL_MAX: &str = "LOGD_NODE__FEATURE_LEVEL_MAX";
 
 /// Adds one broker for each rack. Repairs start after a second.
 async fn grow(members: &mut Vec<Broker>, racks: &[&str], settings: &[(&str, &str)]) {
@@ -108,24 +107,11 @@ async fn a_third_rack_repairs_all_but_the_manual_placements() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_are_replicated_when_a_grown_cluster_reaches_the_feature_level() {
+async fn offsets_are_replicated_when_a_cluster_grows() {
     let mut members = Vec::new();
-    grow(&mut members, &[""], &[(LEVEL_MAX, "15")]).await;
+    grow(&mut members, &[""], &[]).await;
     assert_eq!(create(&members[0], OFFSETS, -1, 30_000).await.0, 0);
-    members[0].create("assigned", &[&[1]]).await;
-    grow(&mut members, &["", ""], &[(LEVEL_MAX, "15")]).await;
-    assert_eq!(members[0].reassign("assigned", 0, Some(&[1])).await, 0);
-    until_reported(
-        &members[1],
-        "fewer than 3 replicas; the automatic repair is paused: it needs feature level 16",
-    )
-    .await;
-
-    for member in &mut members {
-        member.kill();
-        member.set_all(&[(LEVEL_MAX, "0")]);
-        member.restart();
-    }
+    grow(&mut members, &["", ""], &[]).await;
     let at = &members[1];
     until_seen(
         "three copies",

@@ -128,26 +128,6 @@ async fn a_witness_joins_two_brokers_and_is_decommissioned() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_witness_waits_for_feature_level_9() {
-    let log = tempfile::NamedTempFile::new().expect("a file");
-    let held = [("LOGD_NODE__FEATURE_LEVEL_MAX", "8")];
-    let mut broker = Broker::spawn_with(free_addresses(), "", &held);
-    broker.wait();
-    let settings = [
-        (ROLE, "witness"),
-        (LOG, log.path().to_str().expect("UTF-8")),
-    ];
-    let witness = Broker::spawn_with(free_addresses(), &broker.rpc.to_string(), &settings);
-    until_logged(log.path(), "is at level 8");
-    assert_eq!(nodes(&broker).await.len(), 1);
-    broker.kill();
-    broker.set_all(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "0")]);
-    broker.restart();
-    witness.wait();
-    assert!(is_witness(&nodes(&broker).await[1]));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn only_a_broker_without_partitions_can_restart_as_a_witness() {
     let log = tempfile::NamedTempFile::new().expect("a file");
     let mut members = Broker::cluster(3).start().await;

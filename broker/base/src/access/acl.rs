@@ -172,11 +172,6 @@ impl Acl {
         }
         Host::parse(&self.host).map(drop)
     }
-
-    /// Whether the host is written as a CIDR range.
-    pub fn has_host_range(&self) -> bool {
-        self.host.contains('/')
-    }
 }
 
 /// Where somebody must come from for an ACL to count.

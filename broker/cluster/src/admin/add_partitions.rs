@@ -13,7 +13,6 @@ use crate::command_error::CommandError;
 use crate::metadata::add_partitions::accepts_assignment;
 use crate::metadata::command::{Addition, Command, Refusal, TopicId};
 use crate::metadata::headroom::Headroom;
-use crate::metadata::level::FeatureLevel;
 use crate::metadata::mirror_state::MirrorState;
 use crate::metadata::placement::{PlacementError, place};
 use crate::metadata::state::{ClusterState, Topic};
@@ -93,8 +92,7 @@ fn plan(
         topic: TopicId(topic.id),
         first: topic.partitions.len() as i32,
         disks: disks(state, &partitions),
-        is_manual: wanted.assignments.is_some()
-            && state.features >= FeatureLevel::REPLICA_PLACEMENT,
+        is_manual: wanted.assignments.is_some(),
         partitions,
     })
 }

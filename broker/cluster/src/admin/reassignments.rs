@@ -6,7 +6,6 @@
 use crate::leaders::manager::LeadershipManager;
 use crate::leaders::table::LeaderTable;
 use crate::metadata::command::{Command, Move, MoveRefusal, TopicId};
-use crate::metadata::level::FeatureLevel;
 use crate::metadata::placement::PlacementObstacle;
 use crate::metadata_client::MetadataClient;
 use crate::reassignment::planner::ReassignmentPlanner;
@@ -89,9 +88,8 @@ impl ReassignmentAdmin {
                 return checked;
             }
             let count = good.len();
-            let records_origin = self.metadata.view().features >= FeatureLevel::REPLICA_PLACEMENT;
             let command = match origin {
-                MoveOrigin::Operator if records_origin => Command::SetManualTargets { moves: good },
+                MoveOrigin::Operator => Command::SetManualTargets { moves: good },
                 _ => Command::SetTargets { moves: good },
             };
             let answers = match self.metadata.propose_moves(command).await {

@@ -5,7 +5,6 @@
 use super::reassignments::{MoveResults, ReassignmentAdmin};
 use crate::leaders::table::Claim;
 use crate::metadata::command::{Command, Move, TopicId};
-use crate::metadata::level::FeatureLevel;
 use crate::metadata::placement::{Constraints, Layout, MoveCost, PlacementObstacle};
 use crate::metadata::state::{ClusterState, Topic};
 use crate::reassignment::plan::{BlockedPartitions, PlanInput, ReassignmentPlan};
@@ -131,13 +130,12 @@ fn plan(
 
 impl ReassignmentAdmin {
     /// Starts the reassignments that give a topic another replication factor, and returns for each
-    /// whether it was accepted. `topic` must be from `state`.
+    /// whether it was accepted.
     ///
     /// # Errors
     /// If the topic cannot have that factor, or the metadata quorum does not respond.
     pub fn alter_replication_factor<'a>(
         &'a self,
-        state: &'a ClusterState,
         topic: &'a Topic,
         factor: u32,
         dry_run: bool,
@@ -175,9 +173,7 @@ impl ReassignmentAdmin {
             }
             // A reassignment records the factor too, unless it undoes another or there is none to make.
             // First, so that a rebalance does not restore removed replicas.
-            if state.features >= FeatureLevel::TWO_REPLICAS
-                && topic.replication != Some(replication_factor)
-            {
+            if topic.replication != Some(replication_factor) {
                 let command = Command::SetReplicationFactor {
                     topic: TopicId(topic.id),
                     replication_factor,

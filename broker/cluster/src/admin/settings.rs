@@ -11,8 +11,8 @@
 use super::topic_configs::{APPLY_TIMEOUT, ConfigAdmin};
 use crate::command_error::CommandError;
 use crate::metadata::command::{Alteration, BrokerAlteration, Command, ConfigChange, Refusal};
+use crate::metadata::configs::MIN_INSYNC;
 use crate::metadata::configs::altered_broker_config;
-use crate::metadata::features::MIN_INSYNC;
 use crate::metadata::level::AboveLevel;
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::QUORUM_TIMEOUT;

@@ -13,7 +13,7 @@ use crate::liveness::BrokerLiveness;
 use crate::load::monitor::LoadMonitor;
 use crate::metadata::command::{Command, Refusal, TopicId, TopicRecord};
 use crate::metadata::headroom::Headroom;
-use crate::metadata::level::{AboveLevel, FeatureLevel};
+use crate::metadata::level::AboveLevel;
 use crate::metadata::placement::{PlacementError, USUAL_REPLICATION, default_replication, place};
 use crate::metadata::remote_state::TopicDefinition;
 use crate::metadata::state::ClusterState;
@@ -27,7 +27,7 @@ use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 use logd_replication::partition::{Registry, epoch_of};
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
@@ -126,10 +126,7 @@ pub(super) fn plan(
     let overrides = overrides(topic.config)?;
     let config = TopicConfig::parse(&overrides)
         .map_err(|e| CreateTopicError::InvalidConfig(e.to_string()))?;
-    let manually_placed = match state.features >= FeatureLevel::REPLICA_PLACEMENT {
-        true => (0..topic.assignments.len() as i32).collect_btree(),
-        false => BTreeSet::new(),
-    };
+    let manually_placed = (0..topic.assignments.len() as i32).collect_btree();
     let partitions = if topic.assignments.is_empty() {
         placed(
             state,
@@ -177,11 +174,10 @@ pub(super) fn plan(
 /// Copies the broker's `topics.single_copy` into a new topic with two replicas that does not set it. A default that
 /// topics merely inherited would weaken existing ones when it is turned on.
 fn permit_single_copy(
-    state: &ClusterState,
     record: &mut TopicRecord,
     created: &mut CreatedTopic,
 ) -> Result<(), CreateTopicError> {
-    if created.replication != 2 || state.features < FeatureLevel::TWO_REPLICAS {
+    if created.replication != 2 {
         return Ok(());
     }
     let setting = record.overrides.entry(SINGLE_COPY.to_owned());
@@ -501,7 +497,7 @@ impl TopicAdmin {
             &self.load.headroom(state),
         )?;
         if self.settings.snapshot().config.topics.single_copy {
-            permit_single_copy(state, &mut record, &mut created)?;
+            permit_single_copy(&mut record, &mut created)?;
         }
         let settings = self.settings.snapshot();
         let config = created.config.over(&settings.topics);
@@ -644,7 +640,6 @@ impl TopicAdmin {
     pub fn highest_epoch(&self, id: &Uuid) -> i32 {
         let view = self.metadata.view();
         let topic = view.topic_by_id(id);
-        let topic = topic.filter(|_| view.features >= FeatureLevel::ACCESS);
         topic.map_or(0, |topic| {
             let led = (0..topic.partitions.len() as i32).filter_map(|i| self.leaders.get(id, i));
             let last = led.map(|claim| claim.term).max().unwrap_or(0);

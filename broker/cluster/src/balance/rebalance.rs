@@ -6,7 +6,6 @@ use super::planner;
 use super::reports::{LoadPlanError, build_model};
 use crate::admin::reassignments::MoveResults;
 use crate::metadata::command::Move;
-use crate::metadata::level::FeatureLevel;
 use crate::metadata::state::ClusterState;
 use crate::reassignment::rebalance::spread_successors;
 use futures_util::future::BoxFuture;
@@ -37,9 +36,6 @@ impl LoadBalancer {
     ) -> Result<LoadRebalance, LoadPlanError> {
         let planning = self.planner.planning.clone().lock_owned().await;
         let state = self.metadata.view();
-        if state.features < FeatureLevel::GOSSIP {
-            return Err(LoadPlanError::FeatureLevel(state.features));
-        }
         check_no_reassignments(&state)?;
         let reports = self.collect_reports(&state).await?;
         let model = build_model(&state, &reports, |topic, index, replicas| {

@@ -1,7 +1,6 @@
 //! Combines the brokers' reports of their replicas into the planner's model. Pure.
 
 use super::model::{BrokerCapacity, LoadModel, PartitionLoad};
-use crate::metadata::level::FeatureLevel;
 use crate::metadata::state::ClusterState;
 use crate::reassignment::sizes::reported_space;
 use logd_base::text::plural;
@@ -17,12 +16,6 @@ const UNMEASURED_PERCENT_MAX: u128 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoadPlanError {
-    #[error(
-        "balancing by load needs feature level {needed}, and the cluster is at level {0}; upgrade all brokers and \
-         unset node.feature_level_max",
-        needed = FeatureLevel::GOSSIP
-    )]
-    FeatureLevel(FeatureLevel),
     #[error("{} in progress; wait, or run `logctl cluster rebalance cancel`", plural(.0, "reassignment"))]
     Reassigning(usize),
     #[error(

@@ -372,7 +372,7 @@ impl ElectionTask {
                 responses: &responses,
                 disk_is_stalled: &|disk| detector.disk_is_stalled(disk),
                 is_stopping: &|disk| match disk == self.host.disk() {
-                    true => detector.reports_stopping(),
+                    true => detector.is_stopping(),
                     false => detector.health(disk).is_stopping,
                 },
             };

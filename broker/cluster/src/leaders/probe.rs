@@ -5,7 +5,6 @@
 
 use super::manager::LeadershipManager;
 use super::policy::transfer::Readiness;
-use crate::metadata::level::FeatureLevel;
 use crate::metadata::machine::METADATA_TOPIC;
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
@@ -23,9 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Peers send a heartbeat every 200 ms. An older one indicates that the peer's connection is stalled.
 const HEARTBEAT_AGE_MAX: Duration = Duration::from_millis(500);
-
-/// A peer that does not describe its standby in this time is judged by its log alone.
-const STANDBY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A partition's group or the metadata's, on its leader.
 pub(super) struct LedGroup<'a> {
@@ -77,9 +73,6 @@ impl LeadershipManager {
     }
 
     async fn probe(&self, group: &LedGroup<'_>, peer: DiskId) -> Readiness {
-        if self.metadata.view().features < FeatureLevel::TRANSFER_PROBE {
-            return self.probe_without_flush(group, peer).await;
-        }
         let request = Body::TransferProbe(rpc::TransferProbe {
             group: Some(group.id.clone()),
         });
@@ -90,39 +83,6 @@ impl LeadershipManager {
                 _ if response.loading && group.has_standby => Readiness::Loading,
                 _ => Readiness::Ready,
             },
-            _ => Readiness::Pending,
-        }
-    }
-
-    /// Asks what builds below feature level 18 can tell, each question from its own level.
-    async fn probe_without_flush(&self, group: &LedGroup<'_>, peer: DiskId) -> Readiness {
-        let level = self.metadata.view().features;
-        // A broker that is starting has not opened its replicas yet, and would ignore the transfer.
-        if level >= FeatureLevel::TWO_REPLICAS {
-            let groups = vec![group.id.clone()];
-            let request = Body::ReplicaStatusRequest(rpc::ReplicaStatusRequest { groups });
-            match self.peers.request(peer, request, PROBE_TIMEOUT).await {
-                Ok(Body::ReplicaStatusResponse(r)) if r.statuses.iter().any(|s| s.votes) => {}
-                _ => return Readiness::Pending,
-            }
-        }
-        let is_loading = group.has_standby && level >= FeatureLevel::TREE && {
-            let request = Body::StandbyRequest(rpc::StandbyRequest {
-                topic_id: group.id.topic_id.clone(),
-                partition: group.id.partition,
-            });
-            let response = self.peers.request(peer, request, STANDBY_TIMEOUT).await;
-            matches!(response, Ok(Body::StandbyResponse(standby)) if standby.loading)
-        };
-        // A pre-vote about no groups has no effect, and only a stopping broker refuses it.
-        let request = Body::Orphans(rpc::Orphans {
-            disk: self.metadata.disk(),
-            groups: Vec::new(),
-        });
-        match self.peers.request(peer, request, PROBE_TIMEOUT).await {
-            Ok(Body::Outlooks(_)) if is_loading => Readiness::Loading,
-            Ok(Body::Outlooks(_)) => Readiness::Ready,
-            Ok(Body::Done(_)) => Readiness::Stopping,
             _ => Readiness::Pending,
         }
     }
@@ -150,15 +110,6 @@ impl LeadershipManager {
             ready: timeout(PROBE_TIMEOUT, flushed).await.unwrap_or(false),
             stopping: self.detector.is_stopping(),
             loading: replica.is_some_and(|r| r.standby_state() == StandbyState::Loading),
-        }
-    }
-
-    pub(crate) fn describe_standby(&self, request: &rpc::StandbyRequest) -> rpc::StandbyResponse {
-        let topic = <[u8; 16]>::try_from(&request.topic_id[..]).map(Uuid::from_bytes);
-        let replica = |topic| self.registry.get(&topic, request.partition as i32);
-        let state = topic.ok().and_then(replica).map(|p| p.standby_state());
-        rpc::StandbyResponse {
-            loading: state == Some(StandbyState::Loading),
         }
     }
 }

@@ -4,7 +4,6 @@
 //! direction or both, they would keep naming earlier leaders and epochs to their clients, which reach both.
 
 use super::manager::LeadershipManager;
-use crate::metadata::level::FeatureLevel;
 use logd_proto::rpc::peer as rpc;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::peers::PeerStates;
@@ -52,7 +51,6 @@ impl LeadershipManager {
 
     async fn fetch_claims_of(&self, leader: DiskId, source: DiskId) -> Option<()> {
         let view = self.metadata.view();
-        view.require_level(FeatureLevel::TWO_REPLICAS).ok()?;
         let node_id = view.node_of(leader)?;
         let request = Body::ClaimsRequest(rpc::ClaimsRequest { node_id });
         if let Body::Leaders(claims) = self.peers.request(source, request, TIMEOUT).await.ok()? {

@@ -3,7 +3,6 @@
 use super::manager::LeadershipManager;
 use super::policy::transfer::{ShutdownStep, StoppingReplica, TransferReason, shutdown_step};
 use super::transfer::{CONCURRENT_TRANSFERS_MAX, TransferError};
-use crate::metadata::level::FeatureLevel;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
@@ -29,7 +28,7 @@ const POLLS_PER_SCAN: u32 = 40;
 struct ShutdownProgress {
     /// The last term in which this broker has led each partition.
     led: BTreeMap<(Uuid, i32), u64>,
-    /// Peers that have refused a probe because they are stopping. Below feature level 18 their heartbeats do not say so.
+    /// Peers that have refused a probe because they are stopping. Their heartbeats may say so only later.
     stopping: BTreeSet<DiskId>,
     /// How often a partition's probes have timed out.
     timeouts: BTreeMap<(Uuid, i32), u32>,
@@ -46,9 +45,7 @@ impl ShutdownProgress {
 impl LeadershipManager {
     /// Tells the peers to give this broker no leadership. It still votes.
     pub fn announce_shutdown(&self) {
-        let level = self.metadata.view().features;
-        self.detector
-            .set_stopping(level >= FeatureLevel::TRANSFER_PROBE);
+        self.detector.set_stopping();
     }
 
     /// Transfers all leaderships, until each partition has another leader or cannot have one. Partitions that remain after

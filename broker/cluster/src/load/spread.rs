@@ -4,7 +4,6 @@ use super::gossip::{Gossiper, round_interval};
 use super::monitor::LoadMonitor;
 use super::report::BrokerLoad;
 use super::transport::{GossipTransport, SendGossip};
-use crate::metadata::level::FeatureLevel;
 use crate::metadata::state::ClusterState;
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::Gossip;
@@ -20,7 +19,7 @@ const IN_FLIGHT_MAX: usize = 64;
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn interval_in(state: &ClusterState) -> Option<Duration> {
-    round_interval(state.brokers.len()).filter(|_| state.features >= FeatureLevel::GOSSIP)
+    round_interval(state.brokers.len())
 }
 
 impl LoadMonitor {

@@ -6,13 +6,11 @@
 //! cluster, however their seed lists are written.
 //!
 //! A broker publishes that it has decided before it acts, so that no other counts on it any longer.
-//!
-//! Older builds do not report what they discovered, and compare the seed lists as text. If one takes part, all
-//! do so.
 
 use crate::lineage::Lineage;
 use crate::metadata::level::FeatureLevel;
 use logd_proto::collect::CollectBTree;
+use logd_replication::peers::Incompatibility;
 use logd_replication::raft::DiskId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,11 +48,6 @@ pub(super) enum DiscoveryStatus {
     InProgress(DiscoveredBrokers),
     /// The seed has decided, or is a former member. It will soon report its cluster ID.
     Finished,
-    /// The seed's build reports no status. `start` counts its disk's starts; at the first it is certainly
-    /// empty.
-    Unsupported {
-        start: u64,
-    },
 }
 
 /// The brokers that a broker found, and its own address.
@@ -72,8 +65,6 @@ pub(super) struct LocalBroker<'a> {
     pub disk: DiskId,
     /// Where others reach it.
     pub address: &'a str,
-    /// The seed list that this broker advertises, in the order of the responses.
-    pub seeds: &'a [String],
     pub witness: bool,
 }
 
@@ -123,7 +114,7 @@ pub(super) fn joining_seeds(responses: &SeedResponses) -> BTreeSet<DiskId> {
     empty.map(|(_, seed)| seed.disk).collect_btree()
 }
 
-/// The decisions that need no discovery statuses: join, wait for a silent seed, or reject the seed list.
+/// The decisions that need no discovery statuses: join, wait for a silent or outdated seed, or reject the seed list.
 pub(super) fn decide_from_identities(responses: &SeedResponses) -> Option<BootstrapDecision> {
     let members = responding(responses).filter(|(_, seed)| !seed.cluster_id.is_empty());
     let clusters: BTreeSet<&str> = members
@@ -135,6 +126,14 @@ pub(super) fn decide_from_identities(responses: &SeedResponses) -> Option<Bootst
             .map(|(address, seed)| format!("{address} to {}", seed.cluster_id))
             .collect();
         return Some(BootstrapDecision::Split(list.join(", ")));
+    }
+    // An outdated seed would register this broker, which could then not connect to it.
+    let outdated = responding(responses).find(|(_, seed)| seed.build < FeatureLevel::BASELINE);
+    if let Some((address, seed)) = outdated {
+        let why = Incompatibility::BelowBaseline {
+            theirs: seed.build.number(),
+        };
+        return Some(BootstrapDecision::Wait(format!("{address} ({why})")));
     }
     // A broker from before a forced recovery cannot register others, so the latest generation comes first.
     // Nor can a seed that has no controller: in a new cluster it gets one only after all seeds have joined.
@@ -162,27 +161,11 @@ pub(super) fn decide_bootstrap(
     let ours = discovered_brokers(own, responses);
     let others = responding(responses).filter(|(_, seed)| seed.disk != own.disk);
     let others = others.map(|(address, seed)| (address, seed, statuses.get(address)));
-    let compares_seed_lists = others
-        .clone()
-        .any(|(_, _, s)| matches!(s, Some(Ok(DiscoveryStatus::Unsupported { .. }))));
-    let advertised: BTreeSet<&String> = own.seeds.iter().collect_btree();
     let objection = |seed: &SeedIdentity, discovery: Option<&Result<DiscoveryStatus, String>>| {
         match discovery {
-        _ if own.witness && seed.build < FeatureLevel::TWO_REPLICAS => {
-            Some("it runs an older version without witnesses; upgrade it".to_owned())
-        }
         None => Some("not contacted yet".to_owned()),
         Some(Err(why)) => Some(why.clone()),
         Some(Ok(DiscoveryStatus::Finished)) => Some("it has not reported its cluster id yet".to_owned()),
-        Some(Ok(DiscoveryStatus::Unsupported { start: 2.. })) => Some(
-            "it runs an older version and has been started before, so it may be a returning member; upgrade it, \
-             or restart it with an empty data directory"
-                .to_owned(),
-        ),
-        Some(Ok(_)) if compares_seed_lists => (seed.seeds.iter().collect_btree::<BTreeSet<_>>() != advertised).then(|| {
-            let seeds = seed.seeds.join(",");
-            format!("its seeds are {seeds}: all must have the same list while one runs an older build")
-        }),
         Some(Ok(DiscoveryStatus::InProgress(theirs))) if theirs.disks.is_empty() => {
             Some("it is waiting for its own seeds".to_owned())
         }
@@ -190,7 +173,6 @@ pub(super) fn decide_bootstrap(
             let seeds = seed.seeds.join(",");
             format!("its seeds, {seeds}, resolve to different brokers: node.seeds must identify the same brokers everywhere")
         }),
-        Some(Ok(DiscoveryStatus::Unsupported { .. })) => None,
     }
     };
     let objections = others.clone().filter_map(|(address, seed, discovery)| {
@@ -201,21 +183,14 @@ pub(super) fn decide_bootstrap(
     if !objections.is_empty() {
         return BootstrapDecision::Wait(objections.join(", "));
     }
-    let first = if compares_seed_lists {
-        let all = own.seeds.iter().zip(responding(responses));
-        all.map(|(text, (_, seed))| (text.as_str(), seed.disk))
-            .min()
-    } else {
-        let others = others.filter_map(|(_, seed, discovery)| match discovery {
-            Some(Ok(DiscoveryStatus::InProgress(theirs))) if !theirs.address.is_empty() => {
-                Some((theirs.address.as_str(), seed.disk))
-            }
-            _ => None,
-        });
-        let own = (!own.witness).then_some((own.address, own.disk));
-        others.chain(own).min()
-    };
-    match first {
+    let others = others.filter_map(|(_, seed, discovery)| match discovery {
+        Some(Ok(DiscoveryStatus::InProgress(theirs))) if !theirs.address.is_empty() => {
+            Some((theirs.address.as_str(), seed.disk))
+        }
+        _ => None,
+    });
+    let candidate = (!own.witness).then_some((own.address, own.disk));
+    match others.chain(candidate).min() {
         Some((_, disk)) if disk == own.disk => BootstrapDecision::Bootstrap,
         Some((address, _)) => {
             BootstrapDecision::Wait(format!("{address} to bootstrap the cluster"))

@@ -27,7 +27,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tonic::Code;
 use tracing::info;
 
 pub(super) const SEED_POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -154,11 +153,9 @@ async fn poll_seeds(
     context: &BrokerContext,
     discovery: &watch::Sender<admin::Search>,
 ) -> Result<StartMode, ClusterStartError> {
-    let advertised = context.identity.to_wire().seeds;
     let own = LocalBroker {
         disk: context.identity.disk(),
         address: &spec.rpc_addr,
-        seeds: &advertised,
         witness: spec.witness,
     };
     loop {
@@ -255,12 +252,6 @@ async fn request_status(address: &str, connector: &Connector) -> Result<Discover
             address: response.rpc_address,
         })),
         Ok(_) => Ok(DiscoveryStatus::Finished),
-        Err(status) if status.code() == Code::Unimplemented => {
-            let response = client.identify(IdentifyRequest { caller: None }, SEED_TIMEOUT);
-            let broker = response.await.map_err(|e| e.to_string())?.broker;
-            let start = broker.ok_or("its response has no broker identity")?.start;
-            Ok(DiscoveryStatus::Unsupported { start })
-        }
         Err(status) => Err(status.message().to_owned()),
     }
 }
@@ -352,20 +343,6 @@ pub(super) async fn join(
         _ => controller_address(address, connector).await,
     };
     let address = controller.as_deref().unwrap_or(address);
-    if spec.witness {
-        // An older build would ignore the role in the request, and assign partitions to this broker.
-        let seed = identify(address, connector, Some(context.identity.to_wire())).await;
-        let (level, needed) = (
-            seed.map_err(JoinFailure::Retriable)?.features,
-            FeatureLevel::TWO_REPLICAS,
-        );
-        if level < needed {
-            return Err(JoinFailure::Retriable(format!(
-                "feature level {needed}, which a witness needs; {address} is at level {level}. The level rises \
-                 when all brokers are upgraded, unless node.feature_level_max holds it"
-            )));
-        }
-    }
     let client = PeerClient::connect(address, connector)
         .await
         .map_err(retriable)?;

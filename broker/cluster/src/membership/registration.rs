@@ -9,7 +9,6 @@ use super::start_status::WAIT_LOG_INTERVAL;
 use crate::command_error::CommandError;
 use crate::lineage::Lineage;
 use crate::metadata::command::{BrokerInfo, Command, Refusal, UNASSIGNED};
-use crate::metadata::level::FeatureLevel;
 use crate::metadata::machine::{Metadata, View};
 use crate::metadata_client::{MetadataClient, PROPOSAL_TIMEOUT, propose_locally};
 use crate::replicas::heal;
@@ -79,12 +78,7 @@ pub(crate) async fn open_metadata(
     let group = Group::open(group, log, machine).await?;
     let id = match mode.membership_file() {
         Some(membership) => membership.cluster_id.clone(),
-        None => {
-            let held_at = context.settings.snapshot().config.node.feature_level_max;
-            let is_held = (1..FeatureLevel::CLIENT_RELAY.number()).contains(&held_at);
-            let is_current = !is_held && older.is_some_and(BTreeSet::is_empty);
-            ensure_cluster_id(&group, &view, cluster_id::generate(is_current)).await?
-        }
+        None => ensure_cluster_id(&group, &view, cluster_id::generate()).await?,
     };
     context.identity.set_cluster(&id, None);
     Ok(MetadataClient::new(
@@ -215,12 +209,6 @@ async fn propose_registration(
     loop {
         match metadata.register(info.clone(), spec.witness).await {
             Ok(registration) => return Ok(registration.index),
-            // Not final: the refusal may come from local metadata that is still being replayed.
-            Err(CommandError::Refused(Refusal::AboveLevel(why))) => {
-                context.start_status.set_waiting(format!(
-                    "the feature level of witnesses, or a start without --witness ({why})"
-                ))
-            }
             Err(CommandError::Refused(why)) => return Err(ClusterStartError::Refused(why)),
             Err(CommandError::Unavailable(error @ ProposeError::Stopped(_))) => {
                 return Err(error.into());
@@ -244,7 +232,7 @@ async fn await_handshake(context: &BrokerContext) {
 }
 
 /// Connects to the registered brokers. Until the metadata names any, those of the membership file stay.
-fn connect_registered(metadata: &MetadataClient, context: &BrokerContext) {
+pub(super) fn connect_registered(metadata: &MetadataClient, context: &BrokerContext) {
     let wanted = metadata.peer_addresses();
     if !wanted.is_empty() {
         context.peers.set(&wanted);

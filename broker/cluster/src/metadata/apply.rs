@@ -17,7 +17,7 @@ impl ClusterState {
     /// Carries out one committed command.
     pub fn apply(&mut self, command: Command) -> Answer {
         if self.features >= FeatureLevel::REPLICA_PLACEMENT
-            && let Some(node) = stale_broker(self, &command, &[])
+            && let Some(node) = stale_broker(self, &command)
         {
             return Answer::Refused(Refusal::UnknownBroker(node));
         }

@@ -6,7 +6,6 @@
 use super::command::{
     Alteration, Answer, BrokerAlteration, ConfigChange, GroupAlteration, Refusal,
 };
-use super::features::{MIN_INSYNC, fewest};
 use super::level::{AboveLevel, FeatureLevel};
 use super::state::{ClusterState, GroupSettings, Topic};
 use logd_base::config::live::ConfigOverrides;
@@ -14,6 +13,14 @@ use logd_base::config::topic::{self as topic_config, Kind, TopicConfig};
 use logd_proto::Uuid;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The one configuration that is a promise about a topic's replicas.
+pub(crate) const MIN_INSYNC: &str = "min.insync.replicas";
+
+/// Replicas of the partition that has the fewest.
+fn fewest(partitions: &[Vec<i32>]) -> usize {
+    partitions.iter().map(Vec::len).min().unwrap_or(usize::MAX)
+}
 
 /// How many groups may have settings. Each snapshot of the metadata contains all of them and is
 /// sent as a whole; with the longest names they take some three megabytes. The number is part of

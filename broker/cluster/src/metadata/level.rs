@@ -21,8 +21,11 @@
 //! | 17 | the topic settings of Kafka 3 (`topic_config::since`); `metadata.version` for Kafka's tools; a floor of producer IDs for each deleted topic's name; the schema registry; GSSAPI in dynamic configuration |
 //! | 18 | the probe before a leadership transfer; heartbeats that report a shutdown; in `_schemas`, empty values and stored GUIDs; adoption in steps |
 //!
+//! Brokers serve only from level 18, the baseline. The lower levels remain in stored logs and backups.
+//!
 //! Not here: what needs which level, and when it rises (`features`).
 
+use logd_replication::peers::BASELINE_LEVEL;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -35,96 +38,20 @@ pub struct FeatureLevel(u32);
 pub const BUILD: FeatureLevel = FeatureLevel(18);
 
 impl FeatureLevel {
-    /// Builds below it cannot open data directories of format 2.
-    pub const FORMAT_2: Self = Self(4);
+    /// Below it, this build opens no partition and no client port, and it refuses builds below it as peers.
+    pub const BASELINE: Self = Self(BASELINE_LEVEL);
 
-    /// Builds below it know no ACLs, no users, no quotas, and no broker by its certificate.
-    pub const ACCESS: Self = Self(5);
-
-    /// Builds below it take offsets that are committed in a transaction for committed ones.
-    pub const TRANSACTIONS: Self = Self(6);
-
-    /// Builds below it ignore the records of groups that use the consumer protocol.
-    pub const CONSUMER_PROTOCOL: Self = Self(7);
-
-    /// Builds below it neither serve nor protect the topic of the ZooKeeper tree.
-    pub const TREE: Self = Self(8);
-
-    /// Builds below it know neither witnesses nor the failover of a partition with two replicas.
-    pub const TWO_REPLICAS: Self = Self(9);
-
-    /// Builds below it do not know the peer messages that carry gossip and partition load.
-    pub const GOSSIP: Self = Self(9);
-
-    /// Builds below it neither serve nor protect the topics of the object store, and know no access keys.
-    pub const OBJECTS: Self = Self(9);
-
-    /// Builds below it cannot tell a peer which host names their S3 clients use.
-    pub const S3_HOST_USAGE: Self = Self(15);
-
-    /// Builds below it know only quotas on bytes.
-    pub const ALL_QUOTAS: Self = Self(10);
-
-    /// Builds below it do not serve a client connection that another broker relays.
-    pub const CLIENT_RELAY: Self = Self(10);
-
-    /// Builds below it cannot receive a relayed ZooKeeper request in parts.
-    pub const LARGE_TREE_REQUESTS: Self = Self(11);
-
-    /// Builds below it do not know the command that creates a new cluster's users.
-    pub const FIRST_USERS: Self = Self(10);
-
-    /// Builds below it cannot record that `resources.file` was applied.
-    pub const DECLARED_RESOURCES: Self = Self(10);
-
-    /// Builds below it refuse to create an ACL with a CIDR range, and would ignore one that is stored.
-    pub const CIDR_HOSTS: Self = Self(11);
-
-    /// Builds below it neither serve nor coordinate share groups.
-    pub const SHARE_GROUPS: Self = Self(12);
-
-    /// Builds below it stop a partition whose log has a manifest.
-    pub const TIERED_STORAGE: Self = Self(13);
-
-    /// Builds below it record no losses of a backup, and cannot restore over declared resources.
+    /// A backup that was written below it records no losses.
     pub const BACKUP_LOSSES: Self = Self(15);
 
-    /// Builds below it would accept writes to a mirror topic, and renumber its batches.
-    pub const MIRRORING: Self = Self(14);
-
-    /// Builds below it stop a partition whose log records the expiration of producers.
-    pub const PRODUCER_EXPIRATION: Self = Self(15);
-
-    /// Builds below it forget a mirror's losses, and show clients the mark on copied group offsets.
-    pub const MIRROR_LOSSES: Self = Self(15);
-
-    /// Builds below it delete a mirror topic's override if the source's default is stored as copied.
-    pub const MIRRORED_DEFAULTS: Self = Self(15);
-
-    /// Builds below it neither check nor repair the placement of replicas.
+    /// Below it, the log accepted stale assignments, and did not record who placed a partition.
     pub const REPLICA_PLACEMENT: Self = Self(16);
 
-    /// Builds below it forget the topics that a cluster restore left in its source.
-    pub const TOPICS_LEFT_BEHIND: Self = Self(16);
-
-    /// Builds below it do not record which producers a partition may have forgotten.
+    /// The rise to it skips producer IDs, and begins to track producers.
     pub const FORGOTTEN_PRODUCERS: Self = Self(16);
 
-    /// Builds below it do not announce Kafka's feature `metadata.version`.
-    pub const METADATA_VERSION: Self = Self(17);
-
-    /// Builds below it stop tracking all producers when any topic is deleted.
+    /// Below it, the deletion of any topic ended the tracking of all producers.
     pub const TOPIC_PRODUCER_FLOORS: Self = Self(17);
-
-    /// Builds below it neither serve, adopt nor back up the topic of the schema registry.
-    pub const SCHEMA_REGISTRY: Self = Self(17);
-
-    /// Builds below it answer no probe before a leadership transfer, and grant no lease for a heartbeat that reports a shutdown.
-    pub const TRANSFER_PROBE: Self = Self(18);
-
-    /// Builds below it refuse a `_schemas` with Karapace's deletions, ignore the GUIDs that Confluent's records carry, and
-    /// review an adoption in one request.
-    pub const SCHEMA_ADOPTION: Self = Self(18);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The client ID of a link, on both clusters.
 pub const MIRROR_CLIENT_ID: &str = "logd-mirror";
 
-/// Stored as the leader epoch of a group offset that a link copied. Other clients see -1. Needs feature level 15.
+/// Stored as the leader epoch of a group offset that a link copied. Other clients see -1.
 pub const COPIED_OFFSET_EPOCH: i32 = -1000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ pub struct MirrorTopic {
     pub created_ms: i64,
     /// The source's settings as they were last copied.
     pub settings: BTreeMap<String, String>,
-    /// Every group offset that was ever copied has [`COPIED_OFFSET_EPOCH`]. This and the later fields need feature level 15.
+    /// Every group offset that was ever copied has [`COPIED_OFFSET_EPOCH`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub marks_offsets: bool,
     /// By partition: the first offset to copy when the topic was created. Empty if unknown.

@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn a_failover_needs_the_setting_two_replicas_and_one_in_sync_replica() {
         let mut state = cluster(&[1, 2]);
-        state.features = FeatureLevel::TWO_REPLICAS;
+        state.features = FeatureLevel::new(9);
         state.apply(request(10, 1));
         assert_eq!(survivor(&state), None, "off by default");
         state.apply(set(SINGLE_COPY, "true"));
@@ -136,16 +136,6 @@ mod tests {
             epoch: 0,
         });
         assert_eq!(survivor(&state), None);
-    }
-
-    #[test]
-    fn the_setting_and_the_commands_wait_for_their_feature_level() {
-        let ends = Command::EndFailovers { ends: Vec::new() };
-        for command in [set(SINGLE_COPY, "false"), request(10, 1), ends] {
-            assert_eq!(command.since(), FeatureLevel::TWO_REPLICAS);
-        }
-        let older = String::from_utf8(cluster(&[1, 2]).encode().unwrap()).unwrap();
-        assert!(!older.contains("failovers"));
     }
 
     #[test]

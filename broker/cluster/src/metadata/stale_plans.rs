@@ -1,34 +1,17 @@
 //! Detects replica assignments that were planned before a broker was removed, or its disk replaced.
 //!
-//! From feature level 16, `apply` checks, so the order of the log decides. Below it that would make the state differ between
-//! releases. There the controller checks before it appends a command, and can miss changes that it has yet to apply.
+//! `apply` checks, so the order of the log decides. Entries from below feature level 16 were not checked, and replay so.
 
 use super::command::{Command, MirrorCommand, RemoteCommand, TopicRecord};
 use super::state::ClusterState;
 use std::collections::BTreeMap;
 
-/// Whether [`stale_broker`] applies to a command. Reassignments are fully checked by `apply`.
-pub(crate) fn assigns_replicas(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::CreateTopic(_)
-            | Command::Mirror(MirrorCommand::CreateTopic { .. })
-            | Command::Remote(RemoteCommand::Restore { .. })
-            | Command::AddPartitions(_)
-            | Command::Recover(_)
-    )
-}
-
-/// A broker that would get a replica, but is not registered with the planned disk. `removing` counts as removed.
+/// A broker that would get a replica, but is not registered with the planned disk.
 /// The retry of a command that has taken effect passes.
-pub(crate) fn stale_broker(
-    state: &ClusterState,
-    command: &Command,
-    removing: &[i32],
-) -> Option<i32> {
+pub(crate) fn stale_broker(state: &ClusterState, command: &Command) -> Option<i32> {
     let among = |partitions: &[Vec<i32>], disks: &BTreeMap<i32, u64>| {
         partitions.iter().flatten().copied().find(|node| {
-            let broker = state.brokers.get(node).filter(|_| !removing.contains(node));
+            let broker = state.brokers.get(node);
             broker.is_none_or(|b| disks.get(node).is_some_and(|disk| *disk != b.replica))
         })
     };
@@ -118,32 +101,16 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_is_stale_from_the_proposal_of_its_brokers_removal() {
-        for plan in plans() {
-            let mut state = cluster(&[1]);
-            state.apply(Command::SetDuty {
-                node: 4,
-                duty: Duty::Leaving,
-            });
-            assert!(assigns_replicas(&plan));
-            assert_eq!(stale_broker(&state, &plan, &[3]), None);
-            assert_eq!(stale_broker(&state, &plan, &[4]), Some(4));
-            state.apply(Command::RemoveBroker { node: 4 });
-            assert_eq!(stale_broker(&state, &plan, &[]), Some(4));
-        }
-    }
-
-    #[test]
     fn a_plan_for_a_replaced_disk_is_stale_unless_it_has_taken_effect() {
         let mut state = cluster(&[1]);
         state.apply(Command::RegisterBroker(broker(41, 1, "b4:1")));
         assert_eq!(
-            plans().map(|plan| stale_broker(&state, &plan, &[])),
+            plans().map(|plan| stale_broker(&state, &plan)),
             [Some(4); 3]
         );
         for plan in plans() {
             state.apply(plan.clone());
-            assert_eq!(stale_broker(&state, &plan, &[]), None);
+            assert_eq!(stale_broker(&state, &plan), None);
         }
     }
 }

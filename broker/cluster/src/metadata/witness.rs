@@ -51,7 +51,6 @@ impl ClusterState {
 mod tests {
     use super::*;
     use crate::metadata::command::{Answer, Duty, MoveRefusal};
-    use crate::metadata::level::FeatureLevel;
     use crate::metadata::targets::tests::{ask, cluster};
 
     fn restart(state: &mut ClusterState, node: i32, witness: bool) -> Answer {
@@ -93,13 +92,5 @@ mod tests {
         restart(&mut state, 4, false);
         assert!(state.takes_more(4));
         assert_eq!(ask(&mut state, Some(&[1, 4])), None);
-    }
-
-    #[test]
-    fn a_witness_needs_feature_level_9() {
-        let state = cluster(&[1]);
-        let command = Command::RegisterWitness(state.brokers[&4].clone());
-        let refused = state.admits(&command).unwrap_err();
-        assert_eq!(refused.needed, FeatureLevel::TWO_REPLICAS);
     }
 }

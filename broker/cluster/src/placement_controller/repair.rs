@@ -3,7 +3,6 @@
 use super::problems::{PlacementProblem, PlacementProblemKind};
 use crate::controller::Controller;
 use crate::metadata::command::{Command, PlacementRepair};
-use crate::metadata::level::FeatureLevel;
 use crate::metadata::state::ClusterState;
 use crate::metadata_client::MetadataClient;
 use crate::reassignment::planner::ReassignmentPlanner;
@@ -78,12 +77,6 @@ impl PlacementRepairer {
     fn pause_reason(&self, state: &ClusterState) -> Option<String> {
         if !self.settings.snapshot().config.balance.repair_placement {
             return Some("balance.repair_placement is false".into());
-        }
-        if state.features < FeatureLevel::REPLICA_PLACEMENT {
-            return Some(format!(
-                "it needs feature level {}",
-                FeatureLevel::REPLICA_PLACEMENT
-            ));
         }
         self.controller.health_problem(state)
     }

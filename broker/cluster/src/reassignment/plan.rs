@@ -15,7 +15,7 @@ pub struct PlanInput {
     pub dead_brokers: BTreeSet<i32>,
     pub slow_disks: BTreeSet<i32>,
     pub leaderless: BTreeSet<(Uuid, i32)>,
-    /// `None` at feature levels whose brokers report no sizes. Plans then only count replicas.
+    /// Without it, plans only count replicas.
     pub space: Option<ClusterSpace>,
 }
 

@@ -6,7 +6,6 @@ use crate::leaders::manager::LeadershipManager;
 use crate::leaders::table::LeaderTable;
 use crate::liveness::BrokerLiveness;
 use crate::metadata::command::BrokerInfo;
-use crate::metadata::level::FeatureLevel;
 use crate::metadata_client::MetadataClient;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -76,17 +75,14 @@ impl ReassignmentPlanner {
                 .filter(|n| self.liveness.disk_is_slow(*n))
                 .collect_btree(),
             leaderless: leaderless.collect_btree(),
-            space: reports.map(|reports| cluster_space(&state, &reports, &claim_of)),
+            space: Some(cluster_space(&state, &reports, &claim_of)),
             state,
         }
     }
 
-    /// The reports of the brokers that respond; `None` if the feature level has no such request.
-    async fn live_reports(&self) -> Option<BTreeMap<i32, PartitionLoadResponse>> {
+    /// The reports of the brokers that respond.
+    async fn live_reports(&self) -> BTreeMap<i32, PartitionLoadResponse> {
         let state = self.metadata.view();
-        if state.features < FeatureLevel::GOSSIP {
-            return None;
-        }
         let mut requests = Vec::new();
         for broker in state.brokers.values() {
             if !state.is_witness(broker.id) && self.liveness.is_alive(broker.id) {
@@ -95,13 +91,11 @@ impl ReassignmentPlanner {
                 });
             }
         }
-        Some(
-            join_all(requests)
-                .await
-                .into_iter()
-                .flatten()
-                .collect_btree(),
-        )
+        join_all(requests)
+            .await
+            .into_iter()
+            .flatten()
+            .collect_btree()
     }
 
     pub(crate) fn local_partition_load(&self) -> PartitionLoadResponse {
@@ -116,10 +110,7 @@ impl ReassignmentPlanner {
             }
         });
         // Producers are refused below the reserve, so no plan may count on it.
-        let reserve_bytes = match self.metadata.view().features >= FeatureLevel::REPLICA_PLACEMENT {
-            true => self.settings.snapshot().config.storage.reserve_bytes,
-            false => 0,
-        };
+        let reserve_bytes = self.settings.snapshot().config.storage.reserve_bytes;
         let space = self.storage.space();
         PartitionLoadResponse {
             disk_total_bytes: space.total_bytes,

@@ -13,7 +13,7 @@ use commits::{PendingBatch, PendingCommits};
 use error::ProduceError;
 use logd_base::access::{Operation, Resource};
 use logd_base::metrics::{self, Stage};
-use logd_cluster::{ClusterState, Topic};
+use logd_cluster::Topic;
 use logd_coordinator::Producer;
 use logd_proto::produce::{
     ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic,
@@ -100,7 +100,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
                     let queueing = pin!(queue(
                         &services,
                         &context,
-                        (&view, topic),
+                        topic,
                         partition,
                         id,
                         acks,
@@ -233,7 +233,7 @@ struct Validation<'a> {
 async fn queue(
     services: &Services,
     context: &Context,
-    (view, topic): (&ClusterState, &Topic),
+    topic: &Topic,
     part: ProducePartition,
     transactional_id: Option<&StrBytes>,
     acks: i16,
@@ -266,9 +266,6 @@ async fn queue(
     };
     let (batch, append_time) = checked.inspect_err(note_failure)?;
     let (records, bytes) = (batch.header.record_count as u64, batch.bytes.len() as u64);
-    view.admits_batch(batch.bytes.len())
-        .map_err(|why| ProduceError::new(ErrorCode::MessageTooLarge, &why.to_string()))
-        .inspect_err(note_failure)?;
     let client = ProducerConnection {
         connection: context.peer,
         waits_for_all: for_all,

@@ -7,6 +7,9 @@
 use logd_proto::rpc::peer::{Identity, Lineage};
 use std::cmp::Ordering;
 
+/// The lowest feature level that a peer's build must support: that of release 0.1.5.
+pub const BASELINE_LEVEL: u32 = 18;
+
 /// Why two brokers are incompatible. Both log it, so it says which number belongs to which side.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Incompatibility {
@@ -30,6 +33,11 @@ pub enum Incompatibility {
          possible; start the newer binary"
     )]
     OurBuild { ours: u32, level: u32 },
+    #[error(
+        "its build understands feature level {theirs}, and a rolling upgrade needs level {BASELINE_LEVEL} (release \
+         0.1.5): stop all brokers, then start the new build on each"
+    )]
+    BelowBaseline { theirs: u32 },
     #[error(
         "its metadata is of generation {theirs}, that of this side of generation {ours}: the metadata group was \
          recovered by force without it; a restart there takes it in again"
@@ -76,6 +84,9 @@ pub fn check_compatibility(us: &Identity, them: &Identity) -> Result<(), Incompa
     if ours < level {
         return Err(Incompatibility::OurBuild { ours, level });
     }
+    if theirs < BASELINE_LEVEL {
+        return Err(Incompatibility::BelowBaseline { theirs });
+    }
     match us.cluster_id.is_empty() || them.cluster_id.is_empty() {
         // A broker that belongs to no cluster yet has no metadata.
         true => Ok(()),
@@ -116,9 +127,9 @@ mod tests {
     #[test]
     fn one_that_no_longer_speaks_the_others_protocol_is_told_from_either_side() {
         let (old, new, newest) = (
-            broker(1..=1, 1, 0),
-            broker(1..=2, 1, 0),
-            broker(2..=3, 1, 0),
+            broker(1..=1, 18, 0),
+            broker(1..=2, 18, 0),
+            broker(2..=3, 18, 0),
         );
         assert_eq!(check_compatibility(&old, &new), Ok(()));
         assert_eq!(check_compatibility(&newest, &new), Ok(()));
@@ -133,8 +144,8 @@ mod tests {
 
     #[test]
     fn a_build_below_the_clusters_level_is_told_from_either_side() {
-        let (member, old) = (broker(1..=1, 3, 2), broker(1..=1, 1, 0));
-        let (theirs, ours, level) = (1, 1, 2);
+        let (member, old) = (broker(1..=1, 20, 19), broker(1..=1, 18, 0));
+        let (theirs, ours, level) = (18, 18, 19);
         let at_least_one = Err(Incompatibility::TheirBuild { theirs, level });
         assert_eq!(check_compatibility(&member, &old), at_least_one);
         assert_eq!(
@@ -142,7 +153,7 @@ mod tests {
             Err(Incompatibility::OurBuild { ours, level })
         );
         assert_eq!(
-            check_compatibility(&broker(1..=1, 2, 0), &member),
+            check_compatibility(&broker(1..=1, 19, 0), &member),
             Ok(()),
             "a newer level is not in use"
         );
@@ -156,7 +167,7 @@ mod tests {
                 survivor,
                 term: 1_000,
             }),
-            ..Identity::default()
+            ..broker(1..=1, 18, 0)
         }
     }
 
@@ -164,7 +175,7 @@ mod tests {
     fn metadata_from_before_a_forced_recovery_is_told_from_either_side() {
         let first = Identity {
             cluster_id: "c".into(),
-            ..Identity::default()
+            ..broker(1..=1, 18, 0)
         };
         let (once, twice) = (with_metadata(1, 7), with_metadata(2, 8));
         assert_eq!(check_compatibility(&first, &first), Ok(()));
@@ -179,7 +190,7 @@ mod tests {
                 Err(Incompatibility::OurMetadata { theirs, ours })
             );
         }
-        let empty = Identity::default();
+        let empty = broker(1..=1, 18, 0);
         assert_eq!(
             check_compatibility(&once, &empty),
             Ok(()),
@@ -196,11 +207,14 @@ mod tests {
     }
 
     #[test]
-    fn whoever_says_nothing_is_of_the_first() {
-        let silent = Identity::default();
-        assert_eq!(check_compatibility(&silent, &broker(1..=1, 2, 1)), Ok(()));
-        assert_eq!(check_compatibility(&broker(1..=1, 2, 1), &silent), Ok(()));
-        assert!(check_compatibility(&broker(1..=1, 2, 2), &silent).is_err());
+    fn a_build_below_the_baseline_is_refused_at_any_level() {
+        for (build, level) in [(17, 17), (17, 1), (0, 0)] {
+            let old = broker(1..=1, build, level);
+            let why = check_compatibility(&broker(1..=1, 18, level), &old).unwrap_err();
+            assert!(why.to_string().contains("stop all brokers"), "{why}");
+        }
+        let held = broker(1..=1, 18, 17);
+        assert_eq!(check_compatibility(&held, &held), Ok(()));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use hyper_util::rt::TokioTimer;
 use std::time::Duration;
 use tonic::transport::Endpoint;
 
-/// Bytes of one message between brokers: the largest batch that goes to an older build in one piece, with room.
+/// Bytes of one message between brokers.
 pub(super) const MESSAGE_BYTES_MAX: usize = 96 << 20;
 
 /// A peer on the same continent accepts a connection in this time; one that does not counts as

@@ -131,7 +131,6 @@ pub struct FailureDetector {
     own_disk_is_stalled: Arc<AtomicBool>,
     heartbeats_suspended: Arc<AtomicBool>,
     is_stopping: Arc<AtomicBool>,
-    reports_stopping: Arc<AtomicBool>,
     /// When this process was last seen running, and when it last resumed after a pause.
     running: Arc<RwLock<(Option<Instant>, Option<Instant>)>>,
     lease_expiries: Arc<AtomicU64>,
@@ -155,14 +154,6 @@ impl FailureDetector {
     /// The number of the connection to a live peer.
     pub fn connection(&self, disk: DiskId) -> Option<u64> {
         self.states.borrow().get(&disk)?.connection()
-    }
-
-    /// The feature level that a live peer's build supports.
-    pub(super) fn features(&self, disk: DiskId) -> Option<u32> {
-        match self.states.borrow().get(&disk)? {
-            PeerState::Alive { features, .. } => Some(*features),
-            PeerState::Unknown | PeerState::Dead { .. } => None,
-        }
     }
 
     pub fn live_peers(&self) -> Vec<DiskId> {
@@ -286,21 +277,14 @@ impl FailureDetector {
         self.peers.write().entry(disk).or_default().stopping = stopping;
     }
 
-    /// From now on, peers that ask whether this broker is ready to take over a partition are refused. `in_heartbeats` needs
-    /// a feature level at which all peers understand that.
-    pub fn set_stopping(&self, in_heartbeats: bool) {
+    /// From now on, heartbeats report the shutdown, and peers that ask whether this broker is ready to take over a partition
+    /// are refused.
+    pub fn set_stopping(&self) {
         self.is_stopping.store(true, Ordering::Release);
-        self.reports_stopping
-            .store(in_heartbeats, Ordering::Release);
     }
 
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Acquire)
-    }
-
-    /// Whether this broker's heartbeats report its shutdown.
-    pub fn reports_stopping(&self) -> bool {
-        self.reports_stopping.load(Ordering::Acquire)
     }
 
     /// Sets what this broker's heartbeats report about its disk.

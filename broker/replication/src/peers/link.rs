@@ -36,9 +36,6 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-/// The feature level from which a build understands `Heartbeat`.
-const HEARTBEATS_SINCE: u32 = 18;
-
 /// Pauses between two dials: short after a loss, so that a restart is noticed; longer for one who stays away.
 const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(1);
@@ -405,7 +402,7 @@ impl LinkTask {
         let mut timer = HeartbeatTimer::new(Instant::now());
         // The send time of the unacknowledged heartbeat.
         let mut in_flight: Option<Instant> = None;
-        let mut reachable = ReachableEncoder::new(features);
+        let mut reachable = ReachableEncoder::default();
         loop {
             let (table, response) = tokio::select! {
                 // The busiest stream comes last, so that it starves nothing.
@@ -431,12 +428,9 @@ impl LinkTask {
                             disk_is_slow: self.detector.own_disk_is_slow(),
                             hears: reachable.encode(self.detector.live_peers()),
                         };
-                        let stopping = self.detector.reports_stopping();
+                        let stopping = self.detector.is_stopping();
                         let metadata_index = self.detector.own_metadata_index();
-                        urgent_table.send_heartbeat(match stopping || features >= HEARTBEATS_SINCE {
-                            true => Body::Heartbeat(Heartbeat { ping: Some(ping), stopping, metadata_index }),
-                            false => Body::Ping(ping),
-                        });
+                        urgent_table.send_heartbeat(Body::Heartbeat(Heartbeat { ping: Some(ping), stopping, metadata_index }));
                     }
                     continue;
                 }

@@ -26,7 +26,7 @@ mod tunnel_service;
 
 pub use address_book::AddressBook;
 pub use call::PeerClient;
-pub use compatibility::{Incompatibility, check_compatibility};
+pub use compatibility::{BASELINE_LEVEL, Incompatibility, check_compatibility};
 pub use connector::{Connector, Security};
 pub use endpoint::RpcError;
 pub use failure_detector::{
@@ -56,9 +56,6 @@ use request_table::ResponseFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The feature level from which brokers grant credit for catch-up.
-const CREDITS_SINCE: u32 = 16;
 
 /// The half of a disk's random identity that stands for it in Raft groups: openraft counts in 64
 /// bits, and half of a random 128-bit number is as unique as a cluster needs.
@@ -317,9 +314,6 @@ impl Transport for Peers {
         request: CreditRequest,
         timeout: Duration,
     ) -> Option<CreditFuture> {
-        if self.0.handler.identity().feature_level < CREDITS_SINCE {
-            return None;
-        }
         let response = self.send(to, Body::CreditRequest(request), Some(Lane::Small), timeout);
         Some(Box::pin(async move {
             match response?.await? {
@@ -332,9 +326,8 @@ impl Transport for Peers {
         }))
     }
 
-    fn together_bytes_max(&self, to: DiskId) -> usize {
-        raft::together_bytes_max(self.0.detector.features(to).unwrap_or(0))
-            .min(self.0.connector.inline_bytes_max())
+    fn together_bytes_max(&self) -> usize {
+        raft::TOGETHER_BYTES_MAX.min(self.0.connector.inline_bytes_max())
     }
 }
 

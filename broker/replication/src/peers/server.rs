@@ -353,14 +353,11 @@ fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse 
             context.handler.on_claims(leaders);
             DONE
         }
-        // Below feature level 18, a leader sends a request about no groups before it transfers a partition, and needs `Outlooks` to go on.
-        Some(Body::Orphans(probe)) if probe.groups.is_empty() && context.detector.is_stopping() => {
-            DONE
-        }
         Some(Body::Orphans(request)) => Body::Outlooks(context.handler.pre_vote(request)),
         Some(Body::Acknowledged(value)) => {
             return spawned(context.handler.on_acknowledged(disk, value).map(|()| DONE));
         }
+        // The heartbeat of release 0.1.5.
         Some(Body::Ping(ping)) => {
             on_heartbeat(stream, ping, false);
             DONE

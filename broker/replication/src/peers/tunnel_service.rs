@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status, Streaming};
 /// How long connecting and opening a tunnel may take together.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Names the service at the far end, from feature level 9. The ZooKeeper relay has the empty name.
+/// Names the service at the far end. The ZooKeeper relay has the empty name.
 const SERVICE_HEADER: &str = "logd-tunnel-service";
 
 type Handler = Box<dyn Fn(TunnelSender, TunnelReceiver) + Send + Sync>;

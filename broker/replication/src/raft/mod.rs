@@ -70,7 +70,7 @@ pub(crate) use leader_view::LeaderView;
 pub use leadership::{Outlook, lead_after};
 #[cfg(feature = "mutants")]
 pub use mutants::TieredMutant;
-pub use parcels::together_bytes_max;
+pub(crate) use parcels::TOGETHER_BYTES_MAX;
 pub use progress::{LearnerPurpose, Members, ReplicationProgress};
 pub use proposal::{Pending, ProposeError, Refusal};
 pub use replay::{replay_contents, replay_local};

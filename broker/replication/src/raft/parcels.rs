@@ -21,17 +21,11 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Builds understand pieces from this feature level on.
-const PIECES_SINCE: u32 = 3;
-
 /// Bytes of one piece: what one append may carry.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// A payload up to this size goes with its append, as small ones do.
-const TOGETHER_BYTES_MAX: usize = 4 << 20;
-
-/// The largest batch that builds without pieces were ever asked to keep.
-const WHOLE_BYTES_MAX: usize = 48 << 20;
+pub(crate) const TOGETHER_BYTES_MAX: usize = 4 << 20;
 
 /// Bytes of payloads that a broker holds at most: the largest entry, or several smaller ones.
 const ROOM_BYTES: usize = PAYLOAD_BYTES_MAX;
@@ -44,14 +38,6 @@ const ROOM_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A payload of which nothing more came for this long is thrown away.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(15);
-
-/// The longest payload that goes with its append to a build that understands this feature level.
-pub fn together_bytes_max(features: u32) -> usize {
-    match features {
-        PIECES_SINCE.. => TOGETHER_BYTES_MAX,
-        _ => WHOLE_BYTES_MAX,
-    }
-}
 
 /// Why an entry's payload did not arrive.
 #[derive(Debug, thiserror::Error)]
@@ -334,12 +320,5 @@ mod tests {
             let arrived = parcels.arrived(KEY, piece(position, 10)).await.unwrap();
             assert_eq!(arrived.bytes, 4);
         }
-    }
-
-    #[test]
-    fn who_understands_no_pieces_gets_what_it_always_got() {
-        let largest = [1, 2, 3, 4].map(together_bytes_max);
-        let (whole, together) = (WHOLE_BYTES_MAX, TOGETHER_BYTES_MAX);
-        assert_eq!(largest, [whole, whole, together, together]);
     }
 }

@@ -30,10 +30,9 @@ pub trait Transport: Send + Sync + 'static {
         self.call(message, timeout)
     }
 
-    /// The longest payload that goes with its append to this replica. Longer ones go ahead of it,
-    /// in pieces, which not every build understands.
-    fn together_bytes_max(&self, _to: DiskId) -> usize {
-        parcels::together_bytes_max(0)
+    /// The longest payload that goes with its append. Longer ones go ahead of it, in pieces.
+    fn together_bytes_max(&self) -> usize {
+        parcels::TOGETHER_BYTES_MAX
     }
 
     /// The number of the current connection to a disk's broker; `None` while there is none.
@@ -41,7 +40,7 @@ pub trait Transport: Send + Sync + 'static {
         Some(0)
     }
 
-    /// Asks for credit to send catch-up traffic. `None` if the cluster's feature level has no credits.
+    /// Asks for credit to send catch-up traffic. `None` if this transport has no credits.
     fn request_credit(
         &self,
         _to: DiskId,

@@ -38,7 +38,7 @@ pub enum Timers {
 pub struct ControlKind(u8);
 
 impl ControlKind {
-    /// Stands in for a proposal that did not start at its [expected offset](Proposal::base_offset). Needs feature level 14.
+    /// Stands in for a proposal that did not start at its [expected offset](Proposal::base_offset).
     pub const MISPLACED: Self = Self(u8::MAX);
 
     /// A command of the group's owner. Numbers below 2 are Raft's blank and membership entries.

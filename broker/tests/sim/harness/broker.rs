@@ -32,6 +32,9 @@ use std::time::Duration;
 use tokio::runtime::EnterGuard;
 use tokio::sync::oneshot;
 
+/// A pretended later release. It runs the current code.
+pub const NEXT_BUILD: FeatureLevel = FeatureLevel::new(BUILD.number() + 1);
+
 pub const ROOT: &str = "/data";
 pub const LISTENER: &str = "plaintext";
 pub const DISK_BYTES: u64 = 1 << 40;

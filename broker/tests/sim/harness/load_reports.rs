@@ -1,14 +1,13 @@
 //! Tells brokers each other's disk usage. It replaces the load gossip, which does not follow the seed.
 
 use super::world::World;
-use logd::cluster::{BrokerLoad, FeatureLevel, LOAD_SAMPLE_INTERVAL};
+use logd::cluster::{BrokerLoad, LOAD_SAMPLE_INTERVAL};
 
 const INTERVAL_MS: u64 = LOAD_SAMPLE_INTERVAL.as_millis() as u64;
 
 impl World {
     pub(super) fn report_load(&self) {
-        if !self.now.is_multiple_of(INTERVAL_MS) || self.metadata().features < FeatureLevel::GOSSIP
-        {
+        if !self.now.is_multiple_of(INTERVAL_MS) {
             return;
         }
         let running = || {

@@ -3,7 +3,7 @@
 
 use super::broker::{Broker, DISK_BYTES};
 use super::world::World;
-use logd::cluster::{Duty, FeatureLevel};
+use logd::cluster::Duty;
 use logd::raft::Members;
 use logd_proto::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,11 +157,9 @@ struct SpaceSample {
 }
 
 impl SpaceSample {
-    /// `None` for an unlimited disk, for one that a fault has filled, and at a feature level without catch-up credits.
+    /// `None` for an unlimited disk, for one that a fault has filled, and for a broker that is not a member yet.
     fn take(world: &World, broker: &Broker) -> Option<Self> {
-        if broker.disk_bytes == DISK_BYTES
-            || broker.member()?.cluster.view().features < FeatureLevel::REPLICA_PLACEMENT
-        {
+        if broker.disk_bytes == DISK_BYTES || broker.member().is_none() {
             return None;
         }
         let space = broker

@@ -3,6 +3,7 @@
 //! A seed uses only a random subset of the operations, so that those few meet each other more often (swarm testing).
 
 use crate::harness::TIMEOUT_MS;
+use crate::harness::broker::NEXT_BUILD;
 use crate::harness::faults::Fault;
 use crate::harness::progress::{SpaceMonitor, WriteMonitor};
 use crate::harness::rng::Rng;
@@ -66,19 +67,8 @@ impl Scenario {
         let mut rng = world.rng.fork();
         let brokers = rng.pick(&[1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 6, 7]);
         let has_witness = brokers > 1 && rng.chance(200);
-        let lowest = if has_witness {
-            FeatureLevel::TWO_REPLICAS
-        } else {
-            FeatureLevel::FIRST
-        };
-        let mut old_level = |per_mille| {
-            rng.chance(per_mille)
-                .then(|| rng.range(lowest.number().into()..BUILD.number().into()) as u32)
-        };
-        let (build, held_at) = (
-            old_level(300).map_or(BUILD, FeatureLevel::new),
-            old_level(100).unwrap_or(0),
-        );
+        let build = if rng.chance(300) { BUILD } else { NEXT_BUILD };
+        let held_at = if rng.chance(100) { BUILD.number() } else { 0 };
         let shortest = if rng.chance(200) {
             1
         } else {
@@ -306,7 +296,7 @@ impl Scenario {
     fn add_broker(&mut self) -> Result<bool, String> {
         let is_possible = self.done["added brokers"] == 0;
         if is_possible {
-            self.install_broker(BUILD, false);
+            self.install_broker(NEXT_BUILD, false);
         }
         Ok(is_possible)
     }
@@ -351,7 +341,7 @@ impl Scenario {
             .world
             .brokers
             .iter()
-            .filter(|broker| broker.build < BUILD)
+            .filter(|broker| broker.build < NEXT_BUILD)
             .map(|broker| broker.number)
             .collect();
         if !old.is_empty() && self.rng.chance(500) {
@@ -359,7 +349,7 @@ impl Scenario {
         }
         for &broker in &old {
             self.pause()?;
-            self.world.brokers[broker].build = BUILD;
+            self.world.brokers[broker].build = NEXT_BUILD;
             self.world.inject(Fault::Stop { broker });
         }
         Ok(!old.is_empty())

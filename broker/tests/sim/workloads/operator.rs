@@ -8,8 +8,8 @@ use crate::harness::world::World;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::BoxFuture;
 use logd::cluster::{
-    Alteration, BUILD, Cluster, ClusterState, ConfigChange, Duty, FeatureLevel, Move,
-    NewPartitions, NewTopic, Topic, TopicId,
+    Alteration, BUILD, Cluster, ClusterState, ConfigChange, Duty, Move, NewPartitions, NewTopic,
+    Topic, TopicId,
 };
 use logd::config::live::name_of;
 use logd_proto::Uuid;
@@ -290,20 +290,13 @@ impl Operator {
         if let Some(node) = state.duties.keys().next().filter(|_| lacks_brokers) {
             return Some(set_duty(cluster, *node, Duty::Active));
         }
-        // Below this level the balancer does nothing, and its settings are refused.
-        let (key, value) = self
-            .converging
-            .iter()
-            .filter(|(key, _)| {
-                state.features >= FeatureLevel::GOSSIP || !key.starts_with("balance.")
-            })
-            .find(|(key, value)| {
-                state
-                    .settings
-                    .all
-                    .get(name_of(key))
-                    .is_none_or(|now| now != value)
-            })?;
+        let (key, value) = self.converging.iter().find(|(key, value)| {
+            state
+                .settings
+                .all
+                .get(name_of(key))
+                .is_none_or(|now| now != value)
+        })?;
         Some(alter_brokers(
             cluster,
             None,
@@ -553,16 +546,13 @@ impl Operator {
     }
 
     fn hold_level(&mut self, cluster: Arc<Cluster>) -> Option<AdminCall> {
-        let level = self
-            .rng
-            .range(self.state.features.number().into()..BUILD.number().into());
         let is_first = !std::mem::replace(&mut self.has_requested_hold, true);
         is_first.then(|| {
             alter_brokers(
                 cluster,
                 None,
                 LEVEL_HOLD,
-                ConfigChange::Set(level.to_string()),
+                ConfigChange::Set(BUILD.to_string()),
             )
         })
     }

@@ -183,7 +183,7 @@ impl Producer {
     }
 }
 
-/// A batch that overtook its predecessors on another broker would be accepted below feature level 16, as by Kafka 4.4.
+/// A batch that overtook its predecessors on another broker can be accepted, as by Kafka 4.4.
 #[test]
 fn batches_in_flight_go_to_one_broker_while_the_cluster_grows() {
     let mut producer = Producer::new(0, 0, Rng::new(1));

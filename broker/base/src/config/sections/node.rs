@@ -37,7 +37,8 @@ settings! {
     deployed_hosts_file: String = "" => (deployed_hosts_file: Option<PathBuf> = optional);
 
     /// Upper limit for the cluster's feature level, which keeps a downgrade possible; 0: the level
-    /// rises automatically. Set it for all brokers.
+    /// rises automatically. Set it for all brokers. A broker does not serve below level 18; a value
+    /// of 18 or more in its own configuration overrides a lower stored one.
     feature_level_max: u32 = 0, dynamic;
 }
 

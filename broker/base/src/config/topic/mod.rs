@@ -19,7 +19,7 @@ pub use describe::of_broker;
 pub use error::ConfigError;
 pub use overlay::{Overlay, check_default, default_without_effect, list_of, names_of_broker};
 pub use remote::RemotePolicy;
-pub use since::{batch_since, in_sync_since, since};
+pub use since::{in_sync_since, since};
 pub use table::{BACKUP, SINGLE_COPY, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_DIFFERENCE};
 
 use super::sections::topics::TopicsConfig;

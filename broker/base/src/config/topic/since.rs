@@ -31,9 +31,6 @@ const KAFKA_3_SETTINGS: u32 = 17;
 /// From here on GSSAPI is a SASL mechanism.
 const KERBEROS: u32 = 17;
 
-/// Builds below that level keep no larger batch.
-const BATCH_BYTES_MAX_BELOW: usize = 48 << 20;
-
 /// Limits that older builds leave out, and would not keep.
 const THROTTLED: &str = ".replication.throttled.rate";
 
@@ -76,14 +73,6 @@ pub fn in_sync_since(wanted: &str, replicas: usize) -> u32 {
     match wanted.trim().parse::<usize>() {
         Ok(wanted) if wanted > majority => ALL_TAKEN,
         _ => FIRST,
-    }
-}
-
-/// The same for a batch of this many bytes.
-pub fn batch_since(bytes: usize) -> u32 {
-    match bytes {
-        ..=BATCH_BYTES_MAX_BELOW => FIRST,
-        _ => ALL_TAKEN,
     }
 }
 
@@ -154,6 +143,5 @@ mod tests {
             assert_eq!(since(name, "50331648"), 1, "{name}");
             assert_eq!(since(name, "50331649"), 3, "{name}");
         }
-        assert_eq!((batch_since(50_331_648), batch_since(50_331_649)), (1, 3));
     }
 }

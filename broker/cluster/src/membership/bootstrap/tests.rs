@@ -7,11 +7,8 @@ use proptest::prelude::*;
 /// same brokers, and `me` is the broker that reads the name.
 #[derive(Debug, Clone)]
 struct Broker {
-    /// Its build reports no discovery status, and compares seed lists as text.
-    old: bool,
     seeds: Vec<String>,
     disk: DiskId,
-    start: u64,
     state: State,
 }
 
@@ -43,19 +40,17 @@ fn searching() -> State {
 }
 
 impl World {
-    fn new(brokers: Vec<(bool, Vec<String>)>) -> Self {
+    fn new(brokers: Vec<Vec<String>>) -> Self {
         let mut world = Self {
             brokers: vec![],
             bootstrapped: vec![],
             disks: 100,
         };
-        for (old, seeds) in brokers {
+        for seeds in brokers {
             let disk = world.new_disk();
             world.brokers.push(Broker {
-                old,
                 seeds,
                 disk,
-                start: 1,
                 state: searching(),
             });
         }
@@ -75,25 +70,6 @@ impl World {
         }
     }
 
-    /// The broker's seeds as others are told of them: `me` becomes the name that others know.
-    fn advertised(&self, of: usize) -> Vec<String> {
-        let broker = &self.brokers[of];
-        let seeds = broker.seeds.iter();
-        match (broker.old, &broker.state) {
-            (false, State::Rejoining(_)) => vec![],
-            (true, _) => seeds.cloned().collect(),
-            (false, _) => seeds
-                .map(|s| {
-                    if s == "me" {
-                        format!("b{of}")
-                    } else {
-                        s.clone()
-                    }
-                })
-                .collect(),
-        }
-    }
-
     fn identify(&self, of: usize) -> SeedIdentity {
         let broker = &self.brokers[of];
         SeedIdentity {
@@ -102,8 +78,8 @@ impl World {
                 State::Member(id) => id.clone(),
                 _ => String::new(),
             },
-            seeds: self.advertised(of),
-            build: FeatureLevel::FIRST,
+            seeds: broker.seeds.clone(),
+            build: FeatureLevel::BASELINE,
             features: FeatureLevel::FIRST,
             lineage: Lineage::default(),
             metadata_led: false,
@@ -115,9 +91,6 @@ impl World {
     fn discovery(&self, of: usize) -> DiscoveryStatus {
         let broker = &self.brokers[of];
         match &broker.state {
-            _ if broker.old => DiscoveryStatus::Unsupported {
-                start: broker.start,
-            },
             State::Discovering(discovered, _) if !discovered.address.is_empty() => {
                 DiscoveryStatus::InProgress(discovered.clone())
             }
@@ -133,11 +106,10 @@ impl World {
             .iter()
             .map(|s| (s.clone(), Ok(self.identify(self.at(who, s)))))
             .collect();
-        let (advertised, address) = (self.advertised(who), format!("b{who}"));
+        let address = format!("b{who}");
         let own = LocalBroker {
             disk: broker.disk,
             address: &address,
-            seeds: &advertised,
             witness: false,
         };
         let next = match broker.state {
@@ -148,7 +120,6 @@ impl World {
                 self.bootstrapped.push((id.clone(), discovered));
                 State::Member(id)
             }
-            State::Discovering(..) if broker.old => self.as_old(&broker, &responses),
             State::Discovering(_, None) => {
                 State::Discovering(discovered_brokers(&own, &responses), Some(responses))
             }
@@ -174,27 +145,8 @@ impl World {
         }
     }
 
-    /// What older builds do, which compare how seeds are written.
-    fn as_old(&self, broker: &Broker, responses: &SeedResponses) -> State {
-        let member = responding(responses).find(|(_, seed)| !seed.cluster_id.is_empty());
-        if let Some((_, seed)) = member {
-            return State::Member(seed.cluster_id.clone());
-        }
-        let ours: BTreeSet<&String> = broker.seeds.iter().collect();
-        let agreed = responding(responses)
-            .all(|(_, seed)| seed.seeds.iter().collect::<BTreeSet<_>>() == ours);
-        let first = responding(responses).min_by_key(|(address, _)| *address);
-        if agreed && first.is_some_and(|(_, seed)| seed.disk == broker.disk) {
-            return State::Bootstrapping(
-                responding(responses).map(|(_, seed)| seed.disk).collect(),
-            );
-        }
-        searching()
-    }
-
     fn restart(&mut self, who: usize) {
         let broker = &mut self.brokers[who];
-        broker.start += 1;
         broker.state = match &broker.state {
             State::Member(id) | State::Rejoining(id) => State::Rejoining(id.clone()),
             State::Discovering(..) | State::Bootstrapping(_) => searching(),
@@ -204,7 +156,7 @@ impl World {
     fn lose_disk(&mut self, who: usize) {
         let disk = self.new_disk();
         let broker = &mut self.brokers[who];
-        (broker.disk, broker.start, broker.state) = (disk, 1, searching());
+        (broker.disk, broker.state) = (disk, searching());
     }
 
     /// Clusters that somebody belongs to.
@@ -274,7 +226,7 @@ proptest! {
         lists in (2usize..6).prop_flat_map(lists),
         order in proptest::collection::vec(0usize..60, 0..60),
     ) {
-        let mut world = World::new(lists.into_iter().map(|l| (false, l)).collect());
+        let mut world = World::new(lists);
         for who in order {
             world.step(who % world.brokers.len());
             world.check();
@@ -288,11 +240,11 @@ proptest! {
     #[test]
     fn nobody_counts_for_two_clusters_whatever_the_lists_are(
         lists in proptest::collection::vec(
-            (any::<bool>(), proptest::collection::vec((0usize..4, any::<bool>()), 1..5)), 4),
+            proptest::collection::vec((0usize..4, any::<bool>()), 1..5), 4),
         order in proptest::collection::vec(0usize..4, 0..80),
     ) {
         let list = |names: Vec<(usize, bool)>| names.into_iter().map(|(at, x)| name(at, x)).collect();
-        let mut world = World::new(lists.into_iter().map(|(old, l)| (old, list(l))).collect());
+        let mut world = World::new(lists.into_iter().map(list).collect());
         for who in order {
             world.step(who);
             world.check();
@@ -300,34 +252,12 @@ proptest! {
         world.run(12);
     }
 
-    /// Also where each broker calls itself by a name that means another one elsewhere.
-    #[test]
-    fn one_older_build_among_them_bootstraps_no_second_cluster(
-        lists in (2usize..5).prop_flat_map(lists),
-        same in any::<bool>(),
-        old in 0usize..5,
-        order in proptest::collection::vec(0usize..60, 0..60),
-    ) {
-        let count = lists.len();
-        let list = |at: usize| lists[if same { 0 } else { at }].clone();
-        let brokers = (0..count).map(|at| (at == old % count, list(at)));
-        let mut world = World::new(brokers.filter(|(_, l)| !l.is_empty()).collect());
-        prop_assume!(world.brokers.len() == count);
-        for who in order {
-            world.step(who % count);
-            world.check();
-        }
-        world.run(12);
-    }
-
     #[test]
     fn a_disk_that_comes_back_empty_bootstraps_nothing_beside_what_there_is(
-        old in proptest::collection::vec(any::<bool>(), 3),
         order in proptest::collection::vec((0usize..3, 0u8..20), 0..120),
     ) {
-        prop_assume!(old.contains(&false));
         let all: Vec<String> = (0..3).map(|at| name(at, false)).collect();
-        let mut world = World::new(old.into_iter().map(|old| (old, all.clone())).collect());
+        let mut world = World::new(vec![all; 3]);
         world.run(12);
         prop_assert_eq!(world.clusters().len(), 1);
         for (who, what) in order {
@@ -349,7 +279,7 @@ fn empty(disk: u64, seeds: &[&str]) -> Result<SeedIdentity, String> {
         disk,
         cluster_id: String::new(),
         seeds: seeds.iter().map(ToString::to_string).collect(),
-        build: FeatureLevel::FIRST,
+        build: FeatureLevel::BASELINE,
         features: FeatureLevel::FIRST,
         lineage: Lineage::default(),
         metadata_led: false,
@@ -372,11 +302,9 @@ fn at(responses: [(&str, Result<SeedIdentity, String>); 2]) -> SeedResponses {
 
 /// What the broker of disk 1 at `a:1` decides if the others say this.
 fn decided(responses: &SeedResponses, discovery: DiscoveryStatus) -> BootstrapDecision {
-    let seeds: Vec<String> = responses.iter().map(|(a, _)| a.clone()).collect();
     let own = LocalBroker {
         disk: 1,
         address: "a:1",
-        seeds: &seeds,
         witness: false,
     };
     let statuses = responses
@@ -428,12 +356,16 @@ fn what_holds_the_bootstrap_back_is_named() {
     );
     assert!(waits(&both, discovering(&[], "b:1")).contains("waiting for its own seeds"));
     assert!(waits(&both, DiscoveryStatus::Finished).contains("not reported its cluster id"));
-    assert!(
-        waits(&both, DiscoveryStatus::Unsupported { start: 1 }).contains("must have the same list")
-    );
-    assert!(
-        waits(&both, DiscoveryStatus::Unsupported { start: 2 }).contains("empty data directory")
-    );
+    for seed in [empty(2, &[]), member(2, "x", 0)] {
+        let build = FeatureLevel::new(17);
+        let outdated = seed.map(|seed| SeedIdentity { build, ..seed });
+        let responses = at([("a:1", empty(1, &[])), ("b:1", outdated)]);
+        let why = waits(&responses, discovering(&[1, 2], "b:1"));
+        assert!(
+            why.starts_with("b:1 (") && why.contains("stop all brokers"),
+            "{why}"
+        );
+    }
 }
 
 #[test]

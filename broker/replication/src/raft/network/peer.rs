@@ -103,7 +103,7 @@ impl Peer {
         mut request: rpc::AppendRequest,
         follows: bool,
     ) -> Result<Prepared, RPCError<TypeConfig>> {
-        let together = self.link.transport.together_bytes_max(self.link.to);
+        let together = self.link.transport.together_bytes_max();
         // A read of the log ends with the first long entry. So only the last one goes ahead, and a
         // peer keeps one at a time. The pieces follow the previous long entry's append in the bulk lane. If they
         // overtook it, that append would be refused.

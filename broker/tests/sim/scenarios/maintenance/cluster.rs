@@ -1,6 +1,7 @@
 //! A cluster for scripts that move megabytes. Its methods panic with the end of the trace.
 
 use crate::harness::broker::Broker;
+use crate::harness::broker::NEXT_BUILD;
 use crate::harness::world::World;
 use crate::workloads::rack_consumers::RackConsumers;
 use crate::workloads::settings::LEARNER_THROTTLE;
@@ -41,6 +42,7 @@ impl ScriptedCluster {
         Self::at_level(seed, brokers, has_racks, None)
     }
 
+    /// With `level_max`, the brokers run the next build, and hold the feature level.
     pub fn at_level(seed: u64, brokers: usize, has_racks: bool, level_max: Option<u32>) -> Self {
         let mut world = World::empty(seed);
         (world.is_unobserved, world.has_load_reports) = (true, true);
@@ -49,9 +51,12 @@ impl ScriptedCluster {
             broker
                 .settings
                 .extend(has_racks.then(|| ("node.rack", format!("r{number}"))));
-            broker
-                .settings
-                .extend(level_max.map(|level| ("node.feature_level_max", level.to_string())));
+            if let Some(level) = level_max {
+                broker.build = NEXT_BUILD;
+                broker
+                    .settings
+                    .insert("node.feature_level_max", level.to_string());
+            }
             (broker.has_tiny_key_map, broker.inline_bytes_max) = (false, usize::MAX);
             broker
                 .settings

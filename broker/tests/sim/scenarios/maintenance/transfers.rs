@@ -19,16 +19,9 @@ struct Setup {
     orders: Range<u32>,
 }
 
-/// The level of release 0.1.4, whose brokers know neither the probe nor the heartbeat of a stopping broker.
-const OLD_LEVEL: u32 = 17;
-
 fn with_seeds(script: fn(Setup)) {
-    with_seeds_at(None, script);
-}
-
-fn with_seeds_at(level_max: Option<u32>, script: fn(Setup)) {
     run_until_covered(8, &|seed| {
-        let mut cluster = ScriptedCluster::at_level(seed, 3, false, level_max);
+        let mut cluster = ScriptedCluster::with_seed(seed, 3, false);
         let mut rng = cluster.world.rng.fork();
         let (first, step) = (rng.index(3), 1 + rng.index(2));
         let brokers = [0, 1, 2].map(|n| (first + n * step) % 3);
@@ -170,21 +163,19 @@ fn a_stopping_broker_outlasts_a_failed_transfer() {
 
 #[test]
 fn two_brokers_that_stop_together_leave_their_partitions_to_the_third() {
-    let script: fn(Setup) = |mut setup| {
+    with_seeds(|mut setup| {
         let [leader, second, _] = setup.brokers;
         let [one, other] = setup.rng.pick(&[[leader, second], [second, leader]]);
         setup.stop(one);
         setup.cluster.advance(setup.rng.range(0..30));
         setup.stop(other);
         setup.await_exits(&[leader, second], true);
-    };
-    with_seeds(script);
-    with_seeds_at(Some(OLD_LEVEL), script);
+    });
 }
 
 #[test]
 fn a_cluster_that_stops_waits_for_no_successor() {
-    let script: fn(Setup) = |mut setup| {
+    with_seeds(|mut setup| {
         for broker in setup.brokers {
             setup.stop(broker);
             setup.cluster.advance(setup.rng.range(0..30));
@@ -192,9 +183,7 @@ fn a_cluster_that_stops_waits_for_no_successor() {
         let took_ms = setup.await_exits(&setup.brokers.clone(), false);
         let why = format!("the stop took {took_ms} ms");
         setup.cluster.check(took_ms < 2_000, &why);
-    };
-    with_seeds(script);
-    with_seeds_at(Some(OLD_LEVEL), script);
+    });
 }
 
 #[test]

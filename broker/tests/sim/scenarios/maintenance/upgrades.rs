@@ -1,6 +1,7 @@
 //! Holds of the feature level.
 
 use super::cluster::{ScriptedCluster, setting};
+use crate::harness::broker::NEXT_BUILD;
 use crate::harness::observer::LEVEL_HOLD;
 use crate::harness::seeds::seeds;
 use logd::cluster::BUILD;
@@ -17,13 +18,13 @@ fn controller(cluster: &ScriptedCluster) -> usize {
 
 #[test]
 fn the_feature_level_does_not_rise_behind_a_hold_that_is_still_in_the_log() {
-    let held = BUILD.number() - 1;
+    let held = BUILD.number();
     let mut cluster = ScriptedCluster::at_level(seeds(1).start, 3, false, Some(held));
     cluster.advance(2_000);
     cluster.world.net.link_delay_ms = LINK_DELAY_MS;
     let controller = controller(&cluster);
     // A commit takes a round trip, so the release is applied while the hold is on its way to the followers.
-    let answers = [BUILD.number(), held].map(|level| {
+    let answers = [NEXT_BUILD.number(), held].map(|level| {
         let change = setting(LEVEL_HOLD, level.into());
         let answer = cluster.broker(controller).spawn(|member| async move {
             let configs = &member.cluster.configs;
@@ -41,5 +42,7 @@ fn the_feature_level_does_not_rise_behind_a_hold_that_is_still_in_the_log() {
     assert_eq!(level(&cluster), held);
 
     cluster.alter_brokers(LEVEL_HOLD, 0);
-    cluster.wait("the level to rise", 2_000, |c| level(c) == BUILD.number());
+    cluster.wait("the level to rise", 2_000, |c| {
+        level(c) == NEXT_BUILD.number()
+    });
 }
