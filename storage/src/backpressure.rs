@@ -66,7 +66,7 @@ impl WriteBudget {
         self.allowance_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// What uncopied entries leave of the tail budget.
+    /// The part of the tail budget that uncopied entries leave free.
     pub fn cache_bytes(&self) -> usize {
         self.options
             .tail_budget_bytes

@@ -3,7 +3,8 @@
 //! Such an append, like any of a heavy log, waits in its log's [`Backlog`] instead of the commit queue, so light logs overtake
 //! it. It enters the queue, and gets its operation numbers, once its payload is durable in the segment or has its turn in the WAL.
 //!
-//! - An entry is marked as placed only after its payload is durable, so a payload that does not match its entry is corruption.
+//! - An entry is marked as bypassed only after its payload is durable, so a payload that does not
+//!   match its entry is corruption.
 //! - An extent is written only while all earlier operations of its log are durable. The WAL then has the partial block that
 //!   the write shares with its predecessor and may tear.
 //! - Any other operation first moves the backlog into the queue, which keeps the log's order. If it removes files, its

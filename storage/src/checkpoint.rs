@@ -1,10 +1,12 @@
-//! The checkpoint: the state of every log, and where in the write-ahead log replay begins.
+//! Takes checkpoints. A checkpoint stores an image of every log's state, and the WAL position at
+//! which replay begins.
 //!
-//! Promise: whatever the file says is in the segments has been synced before the file was. Operations
-//! up to a log's `last_op` are in its image, so replaying them again is skipped.
-//! Invariant: the position is taken first; then the images; then everything in them is waited for and
-//! synced; then the file replaces the older one; only then are write-ahead files used again. A failed sync is
-//! final: it is not tried again, because the second one would say success and have written nothing.
+//! Every segment byte that a checkpoint refers to is synced before the checkpoint file is. A log's
+//! image includes its operations up to `last_op`, so replay skips those.
+//!
+//! The steps run in this order: note the WAL position, take the images, wait for their operations
+//! and sync the segments, replace the previous file, and only then recycle WAL files. A failed sync
+//! is never retried, because the retry would report success without writing anything.
 
 pub(crate) mod format;
 pub(crate) mod pacing;
@@ -31,10 +33,10 @@ use std::sync::atomic::Ordering;
 
 pub(crate) const FILE: &str = "checkpoint";
 
-/// Ten thousand logs of 400 KB: far beyond what anybody keeps, and little enough to be read.
+/// Enough for ten thousand logs of 400 KB each, and small enough to read into memory.
 pub(crate) const BYTES_MAX: u64 = 4 << 30;
 
-/// Write-ahead files kept for use again; more than these are given back.
+/// The minimum number of WAL files kept for reuse, if the WAL's budget allows it.
 const SPARES_MIN: usize = 4;
 
 /// What one checkpoint collected: the file's bytes, and the logs to mark unsaved again if it is not
@@ -44,7 +46,7 @@ struct Images {
     count: u32,
     bytes: Vec<u8>,
     saved: Vec<Arc<LogInner>>,
-    /// Segments that may be written to directly once their numbers are in the file.
+    /// Active segments that may use the WAL bypass once the checkpoint has their ids.
     growing: Vec<Arc<SegmentFile>>,
     /// For each log with a backlog: where its image ends in `bytes`, and the `last_op` that belongs there.
     unnumbered: Vec<(usize, LastOperation)>,
@@ -126,7 +128,7 @@ fn images(logs: &Mutex<Logs>) -> Images {
     let (mut count, mut saved, mut growing) = (0, Vec::new(), Vec::new());
     let mut unnumbered = Vec::new();
     for log in logs {
-        // Without any lock of ours: the owner takes its own.
+        // No storage lock is held here, because the owner takes its own.
         let source = log.source.lock().clone();
         let captured = if log.state.lock().unsaved {
             source.and_then(|s| s.capture())
@@ -190,7 +192,7 @@ fn settle(workers: &Workers, images: &mut Images) -> Result<(), CheckpointError>
     refuse_if_gone(engine)?;
     images.last_op = engine.queue.last_op();
     workers.wait_durable(images.last_op).map_err(gone)?;
-    // The committer hands copies on before it lets go of its lock.
+    // The committer queues a group's copies before it releases its lock.
     drop(workers.committer.lock());
     workers.wait_copied(&engine.copies.mark()).map_err(gone)
 }

@@ -1,12 +1,13 @@
-//! Encodes and decodes the little-endian fields of all our own files.
+//! Encodes and decodes the little-endian fields of the storage files.
 //!
-//! Promise: taking never reads past the end and never allocates more than the bytes that are there.
-//! Not here: what the fields mean, and their checksums.
+//! Decoding never reads past the end of its input, and never allocates more than the input's
+//! length.
 
 use crate::{EntryId, Kind, LogKey};
 use bytes::Bytes;
 
-/// Rows and groups carry the kind as a number: data is 0, control has a bit above its own number.
+/// Index entries and WAL descriptors store the kind as a number: 0 for data, and this bit plus its
+/// subtype for a control entry.
 const CONTROL: u16 = 0x100;
 
 pub(crate) fn kind_number(kind: Kind) -> u16 {
@@ -24,7 +25,7 @@ pub(crate) fn kind_of(number: u16) -> Option<Kind> {
     }
 }
 
-/// A buffer that grows.
+/// Appends fields to a buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Put(pub Vec<u8>);
 
@@ -68,7 +69,7 @@ impl Put {
     }
 }
 
-/// What is left to read. Every method says `None` when too little is left.
+/// Reads fields from the remaining input. Every method returns `None` if too little is left.
 #[derive(Debug, Clone)]
 pub(crate) struct Take(pub Bytes);
 
@@ -120,7 +121,7 @@ impl Take {
     }
     pub fn list<T>(&mut self, mut take: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let len = self.u32()? as usize;
-        // Nothing is allocated by the count alone: it may be wrong.
+        // The count may be corrupt, so it is not used to preallocate.
         let mut items = Vec::new();
         for _ in 0..len {
             items.push(take(self)?);
@@ -132,14 +133,14 @@ impl Take {
     }
 }
 
-/// The checksum of all our own files. The seed adds what must also match: a disk, a file, a log.
+/// The checksum of all storage files. The seed binds it to a disk, a file or a log.
 pub(crate) fn crc(seed: u32, bytes: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(seed);
     hasher.update(bytes);
     hasher.finalize()
 }
 
-/// Reads a number at a fixed place of a fixed-size row that the caller has cut to size.
+/// Reads a number at a fixed position. The caller has checked the length.
 pub(crate) fn u32_at(b: &[u8], at: usize) -> u32 {
     let mut raw = [0; 4];
     raw.copy_from_slice(&b[at..at + 4]);

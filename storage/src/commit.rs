@@ -1,9 +1,12 @@
-//! Group commit: one thread drains what is queued, writes one group, completes every waiter in order.
+//! Group commit: one thread drains the commit queue, writes one WAL group, and completes its
+//! operations in order.
 //!
-//! Promise: operations are durable in the order they were queued, and a waiter is told right after the
-//! write that carried its operation. There is no timer: the write under way is the batching delay.
+//! Operations become durable in the order in which they were queued, and each callback runs right
+//! after the write that carried its operation. There is no batching timer: operations collect while
+//! the previous write is in flight.
+//!
 //! Large appends reach the queue only after their payloads are in their segments (see `bypass`).
-//! Not here: files (see `wal`), bytes (see `wal::group`), what goes to segments afterwards (see `copier`).
+//! Other entries go to their segments afterwards (see `copier`).
 
 use crate::bypass::backlog::LINGER;
 use crate::commit_queue::{CLOSED, Staged, fail};
@@ -23,7 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// How long to wait before looking for free space again.
+/// How long to wait before retrying on a full disk.
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct Committer {
@@ -38,20 +41,21 @@ pub(crate) struct Committer {
     bypassing_since: Option<Instant>,
 }
 
-/// Whether the disk is busy: then writing less gains time, and waiting for one more sync costs none. On a disk that syncs at
-/// once, such as one with a battery, waiting never costs any, and it counts as busy too.
+/// Decides whether the disk is busy. The WAL bypass then pays off, because it writes less, and its
+/// additional sync adds no wait. A disk that syncs instantly, such as one with a battery-backed
+/// cache, always counts as busy, because syncs cost nothing there.
 #[derive(Default)]
 struct Pace {
     ended: Option<Instant>,
     is_busy: bool,
 }
 
-/// A disk that takes a group within this time syncs at once.
+/// A sync counts as instant if it takes less than this, plus the transfer time at the rate below.
 const AT_ONCE: Duration = Duration::from_micros(50);
 const AT_ONCE_BYTES_PER_SECOND: f64 = 1e9;
 
 impl Pace {
-    /// A group of so many bytes was written between these times.
+    /// Records the write of a group.
     fn note(&mut self, began: Instant, ended: Instant, bytes: usize) {
         let took = ended.saturating_duration_since(began);
         let paused = self
@@ -217,7 +221,8 @@ impl Committer {
     }
 }
 
-/// Tells the logs, then the waiters, in order; then hands entries on to the copier.
+/// Updates the logs' durable entries, runs the callbacks in order, and then queues the entries for
+/// the copier.
 fn complete(engine: &Engine, first_op: u64, staged: Vec<Staged>) {
     note_durable(first_op, &staged);
     let mut entries = Vec::with_capacity(staged.len());
@@ -309,7 +314,7 @@ pub(crate) fn run(engine: &Engine, committer: &Mutex<Committer>) {
                 writers += 1;
             }
             match step {
-                // Others may free space, and nobody tells us.
+                // Nothing signals when another process frees space, so poll.
                 Step::NoSpace => std::thread::sleep(NO_SPACE_PAUSE),
                 Step::Idle if engine.status.is_poisoned() => return,
                 Step::Idle | Step::Moved => {}

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What waiters are told when the disk is closed before their operation was written.
+/// The error message for operations that were not written before the disk closed.
 pub(crate) const CLOSED: &str = "the disk was closed";
 
 /// One operation that waits for its group.
@@ -46,8 +46,8 @@ impl CommitQueue {
         }
     }
 
-    /// Queues consecutive operations; returns the number of the last one.
-    /// On a disk that failed meanwhile they are refused through their waiters.
+    /// Queues consecutive operations, and returns the number of the last one. If the disk has
+    /// failed meanwhile, their callbacks get the error.
     pub fn push(&self, staged: impl IntoIterator<Item = Staged>) -> u64 {
         let mut queue = self.queue.lock();
         if let Some(reason) = queue.refuse.clone() {
@@ -78,7 +78,8 @@ impl CommitQueue {
         self.queue.lock().staged.iter().any(Staged::is_light_entry)
     }
 
-    /// As many as fit into one group, at least one.
+    /// Takes as many operations as fit into one group, but at least one. Also returns the number of
+    /// the first.
     pub fn take(&self, bytes_max: usize) -> (u64, Vec<Staged>) {
         let mut queue = self.queue.lock();
         let first_op = queue.next_op - queue.staged.len() as u64;
@@ -96,7 +97,7 @@ impl CommitQueue {
         (first_op, queue.staged.drain(..count).collect())
     }
 
-    /// Sleeps until something is queued, `over` or the timeout.
+    /// Sleeps until something is queued, `should_wake` returns true, or the timeout expires.
     pub fn wait(&self, timeout: Option<Duration>, over: impl Fn() -> bool) {
         let is_idle = |queue: &mut Queue| queue.staged.is_empty() && !over();
         let timeout = timeout.unwrap_or(Duration::MAX);

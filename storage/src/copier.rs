@@ -1,12 +1,12 @@
-//! Copies durable entries from memory to their segments, off the path of the acknowledgement.
+//! Copies durable entries from memory to their segments, after they were acknowledged.
 //!
-//! Promise: entries of a segment are written in order; a full disk
-//! keeps them in memory until there is space. Nothing here is durable before a checkpoint has
-//! synced it, but its writeback is started (see `writeback_pacer`), so that the checkpoint has less to do.
-//! Entries arrive in runs (see `copy_runs`), so that a segment gets many of them in one write.
-//! Files of dropped segments are removed here too: only here is it certain that nothing is being
-//! written to them.
-//! Not here: what is present (see `log::state`).
+//! A segment's entries are written in order, in runs of many entries per write (see `copy_runs`).
+//! On a full disk they stay in memory until there is space. A copy is durable only after a
+//! checkpoint has synced it, but its writeback starts earlier (see `writeback_pacer`), so that the
+//! checkpoint has less to do.
+//!
+//! The copier also removes the files of dropped segments, because only it can be sure that nothing
+//! is being written to them.
 
 use crate::copy_queue::{Job, LogRun};
 use crate::engine::{Engine, Step};
@@ -85,7 +85,7 @@ impl CopiedRange {
                 range: start..end,
                 ..self
             };
-            // A short range takes those before it along.
+            // The writeback of a short range also covers the short ranges before it.
             pacer.push(piece, BEGIN_SYNC_BYTES.max(end - start));
         }
     }
@@ -114,7 +114,8 @@ impl Copier {
         self.writeback.next_due()
     }
 
-    /// One round: what is queued, by segment. A drop ends a round, so that it comes after its copies.
+    /// Runs the queued jobs, merging the copies of each segment. A job that drops a segment runs
+    /// after the copies queued before it.
     pub fn round(&mut self, engine: &Engine) -> Step {
         let jobs = match std::mem::take(&mut self.held) {
             held if held.is_empty() => engine.copies.take(),
@@ -235,7 +236,8 @@ impl Copier {
     }
 }
 
-/// Takes runs from the front, up to the first job of another sort, and merges those of a segment.
+/// Takes runs from the front, up to the first job that is not a copy, and merges those of the same
+/// segment.
 fn gather(jobs: &mut VecDeque<Job>) -> Vec<LogRun> {
     let (mut runs, mut latest) = (Vec::<LogRun>::new(), HashMap::<_, usize>::new());
     while let Some(Job::Copy(_)) = jobs.front()
@@ -284,7 +286,8 @@ fn write(engine: &Engine, run: &LogRun, pacer: &mut WritebackPacer<CopiedRange>)
     Ok(())
 }
 
-/// Leaves the sync to the keeper, unless that has fallen behind or is itself waiting for the copier.
+/// Leaves the sync to the maintenance thread, unless that has fallen behind or is itself waiting
+/// for the copier.
 fn sync_if_many(engine: &Engine) {
     if engine.dirty.holds_too_many_descriptors() {
         sync_segments(engine);
@@ -293,7 +296,7 @@ fn sync_if_many(engine: &Engine) {
     }
 }
 
-/// Called by the keeper between checkpoints.
+/// Called by the maintenance thread between checkpoints.
 pub(crate) fn sync_if_due(engine: &Engine) {
     if engine.dirty.is_sync_due() {
         sync_segments(engine);
@@ -301,13 +304,15 @@ pub(crate) fn sync_if_due(engine: &Engine) {
 }
 
 fn sync_segments(engine: &Engine) {
-    // A final error poisons the disk. A folder that finds no descriptor is left for the checkpoint.
+    // A fatal error poisons the disk. A directory that cannot be opened for lack of descriptors is
+    // left for the checkpoint.
     if let Err(error) = engine.sync_segments() {
         warn!(%error, "could not sync written segments: they stay open");
     }
 }
 
-/// `None` if somebody else removed the files: that fences this log and does not fail the disk.
+/// Returns `None` if another process has removed the files, which fences this log but does not fail
+/// the disk.
 fn write_or_fence(segment: &Arc<SegmentFile>, run: &LogRun) -> io::Result<Option<Written>> {
     match segment.write(&run.copies) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
@@ -421,7 +426,7 @@ pub(crate) fn run(engine: &Engine, copier: &Mutex<Copier>) {
         held = holds_back;
         engine.stats.copier_time.add(began.elapsed());
         match step {
-            // Others may free space, and nobody tells us.
+            // Nothing signals when another process frees space, so poll.
             Step::NoSpace => std::thread::sleep(NO_SPACE_PAUSE),
             Step::Idle if engine.status.is_poisoned() => return,
             Step::Idle | Step::Moved => {}
@@ -455,7 +460,7 @@ mod tests {
         disk.open_log(key, LogOptions::default()).unwrap()
     }
 
-    /// It is in the write-ahead log then, and waits for its copy.
+    /// Leaves the entry durable in the WAL, and waiting for its copy.
     fn append(disk: &Disk, log: &Log, index: u64) {
         let entry = Entry {
             id: EntryId { term: 1, index },
@@ -470,7 +475,7 @@ mod tests {
         assert!(disk.pump_wal());
     }
 
-    /// A checkpoint would say that a segment has what is not there.
+    /// Otherwise a checkpoint would refer to entries that a segment does not have.
     #[test]
     fn copies_that_came_later_do_not_count_for_those_that_are_waited_for() {
         let fs = SimFs::new(1);
@@ -483,20 +488,21 @@ mod tests {
         let engine = &busy.0.engine;
         let all = engine.copies.mark();
         (2..9).for_each(|index| append(&disk, &busy, index));
-        // Only the busy log has room left in its segment.
+        // Only the busy log has preallocated space left in its segment.
         fs.inject(Fault::Space(0));
         assert_eq!(disk.0.workers.wait_copied(&all), Err(Gone::NoSpace));
         fs.inject(Fault::Space(1 << 30));
         assert_eq!(disk.0.workers.wait_copied(&all), Ok(()));
     }
 
-    /// Nobody would take the mark away on a disk that refuses clients: no copy comes any more.
+    /// Otherwise the flag would never be cleared, because a disk that refuses appends gets no
+    /// further copies.
     #[test]
     fn a_disk_is_not_full_when_nothing_waits_for_room() {
         let disk = open(&SimFs::new(1));
         let log = log(&disk, 0);
         let engine = &log.0.engine;
-        // A deletion that found no descriptor just before.
+        // A deletion that has just failed for lack of descriptors.
         let mut copier = Copier {
             held: vec![Job::Trash(log.0.clone())],
             ..Copier::default()

@@ -17,7 +17,7 @@ const COPY_LINGER: Duration = Duration::from_millis(500);
 const LINGER_PER_RUN: Duration = Duration::from_millis(2);
 /// How long a job waits that frees space, or completes a segment that a purge may need.
 const CLEANUP_LINGER: Duration = Duration::from_millis(50);
-/// Jobs of one round: enough for long writes, few enough that memory is given back soon.
+/// The most jobs in one round: enough for long writes, and few enough that memory is released soon.
 const ROUND_JOBS_MAX: usize = 1_024;
 /// A lingering copier checks the memory use this many times per tail budget of queued payloads.
 const MEMORY_CHECKS_PER_BUDGET: usize = 16;
@@ -30,12 +30,12 @@ pub(crate) enum Job {
     Drop(Arc<SegmentFile>),
     /// The files of a deleted log.
     Trash(Arc<LogInner>),
-    /// Somebody waits until all jobs before it are done.
+    /// A barrier. Its flag is set when all jobs before it are done.
     Mark(Arc<AtomicBool>),
 }
 
 impl Job {
-    /// Gives space back and needs none.
+    /// Whether the job frees disk space and needs none.
     pub fn frees(&self) -> bool {
         !matches!(self, Job::Copy(..) | Job::Mark(_))
     }
@@ -224,7 +224,7 @@ impl CopyQueue {
     /// jobs would not tell, because a later one may be done first.
     pub fn mark(&self) -> Arc<AtomicBool> {
         self.close_runs();
-        // On a full disk, the previous caller's mark may still be queued.
+        // On a full disk, the previous caller's barrier may still be queued.
         if let Some(Job::Mark(reached)) = self.pending.lock().jobs.back() {
             return reached.clone();
         }

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Syncs of segments in flight at once: enough to keep a disk busy, few enough to leave room for others.
+/// Concurrent segment syncs: enough to keep a disk busy, and few enough not to crowd out other I/O.
 const SYNC_THREADS: usize = 4;
 
-/// From so many dirty segments on, one sync of the file system replaces their two each.
+/// With at least this many dirty segments, one `syncfs` replaces their two syncs each.
 const SYNCFS_SEGMENTS_MIN: usize = 256;
 
 type SyncResult = Result<(), (PathBuf, io::Error)>;

@@ -1,10 +1,13 @@
-//! The interface of a disk: open a directory, find its logs, take checkpoints, close it.
+//! The interface of a data directory: open it, find its logs, take checkpoints and close it.
 //!
-//! Promise: one process has a directory at a time; what [`Disk::open`] returns is recovered;
-//! dropping the last handle without [`Disk::close`] is like a crash, and loses no acknowledged data
-//! either.
-//! Three threads work behind it: the committer, the copier, and the keeper (files made ready ahead, checkpoints,
-//! the trash). The committer starts writers for the WAL bypass as it needs them. With [`Pump::Manual`] there are none, and the caller does their work step by step.
+//! Only one process can have a directory open. [`Disk::open`] completes recovery before it returns.
+//! Dropping the last handle without [`Disk::close`] acts like a crash, and loses no acknowledged
+//! data.
+//!
+//! A disk runs three threads: the committer, the copier and the maintenance thread, which prepares
+//! WAL files, takes checkpoints and empties the trash. The committer also starts writers for the
+//! WAL bypass as needed. With [`Pump::Manual`] there are no threads, and the caller runs their work
+//! step by step.
 
 mod maintenance;
 #[cfg(test)]
@@ -37,26 +40,27 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 use tracing::{info, warn};
 
-/// Room on the disk, and whether it still works.
+/// A disk's free space, and whether it accepts writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Space {
     pub free_bytes: u64,
     pub total_bytes: u64,
-    /// New data may come.
+    /// Whether the disk accepts new data.
     pub accepting: bool,
-    /// Why the disk takes nothing any more.
+    /// Why the disk has failed, if it has.
     pub poisoned: Option<String>,
 }
 
 pub(crate) struct DiskInner {
     engine: Arc<Engine>,
     pub workers: Arc<Workers>,
-    /// What the file `format` says.
+    /// The version in the file `format`.
     format: Mutex<u32>,
     /// The counters of the identity file.
     stored_identity: Mutex<StoredIdentity>,
     logs: Mutex<Logs>,
-    /// Logs that are deleted, and with which operation. Locked after `logs`.
+    /// Logs whose deletion is not yet durable, with the number of that operation. Locked after
+    /// `logs`.
     leaving: Mutex<BTreeMap<LogKey, u64>>,
     /// One checkpoint at a time.
     checkpointing: Mutex<()>,
@@ -66,7 +70,7 @@ pub(crate) struct DiskInner {
     checkpoint_began: Mutex<Option<Instant>>,
     checkpoint_error: Mutex<Option<String>>,
     space: FreeSpaceCache,
-    /// Whether the last look found room for new data: a change is logged once.
+    /// Whether the last check found space for new data, so that each change is logged once.
     had_room: AtomicBool,
     threads: Mutex<Vec<JoinHandle<()>>>,
     _lock: Box<dyn Any + Send + Sync>,
@@ -83,8 +87,8 @@ impl fmt::Debug for Disk {
 }
 
 impl Drop for DiskInner {
-    /// The lock is released last: the next process to open the directory must not meet a write of
-    /// ours still under way.
+    /// The directory's lock is released last, so that no write is still in flight when the next
+    /// process opens it.
     fn drop(&mut self) {
         self.engine.shut();
         self.join_threads();
@@ -92,10 +96,11 @@ impl Drop for DiskInner {
 }
 
 impl Disk {
-    /// Opens a directory, making it one of ours if it is empty, and recovers what is in it.
+    /// Opens and recovers a data directory. An empty directory is initialized.
     ///
     /// # Errors
-    /// If it cannot be used, is used by another process, or holds damage that cannot be told from loss.
+    /// If it cannot be used, is in use by another process, or is corrupt so that acknowledged data
+    /// may be missing.
     pub fn open(
         fs: Arc<dyn Vfs>,
         root: &Path,
@@ -135,7 +140,7 @@ impl Disk {
                 _ => failed("lock")(source),
             })?;
         let (stored, format) = identity::start(&fs, root, fresh_id(root)).inspect_err(|error| {
-            // Somebody else's directory is left as it was.
+            // A directory that is not logd's is left unchanged.
             if matches!(error, OpenError::Foreign { .. }) && !is_ours {
                 drop(fs.remove_file(&lock_file));
             }
@@ -221,15 +226,16 @@ impl Disk {
         self.0.logs.lock().keys().copied().collect()
     }
 
-    /// Logs whose deletion is not durable yet, as on a disk without room: a restart would bring them back.
+    /// Logs whose deletion is not durable yet, for example on a full disk. A restart would bring
+    /// them back.
     pub fn leaving(&self) -> Vec<LogKey> {
         self.0.leaving().keys().copied().collect()
     }
 
-    /// A log, created if it is not there. Nothing is written until something is appended or voted.
+    /// Opens a log, and creates it if needed. Nothing is written until the first append or vote.
     ///
     /// # Errors
-    /// If the disk is gone, or the log is fenced.
+    /// If the disk has failed or is closed, or the log is fenced.
     pub fn open_log(&self, key: LogKey, options: LogOptions) -> Result<Log, OpenLogError> {
         match self.0.engine.status.check() {
             Ok(()) => {}
@@ -254,11 +260,11 @@ impl Disk {
         self.0.logs.lock().get(&key).cloned().map(Log)
     }
 
-    /// Deletes a log by way of the trash. Blocks until that is durable.
+    /// Deletes a log, and moves its files to the trash. Blocks until the deletion is durable.
     ///
     /// # Errors
-    /// If the disk failed, is closed or has no room: the log may be there again after a restart. Until it is durable,
-    /// [`Disk::leaving`] names it.
+    /// If the disk has failed, is closed or is full. The log may then reappear after a restart, and
+    /// [`Disk::pending_deletions`] lists it until the deletion is durable.
     pub fn delete_log(&self, key: LogKey) -> Result<(), WriteError> {
         let engine = &self.0.engine;
         engine.status.check()?;
@@ -291,7 +297,7 @@ impl Disk {
     /// goes on as before: there, a synced write may find none for what others wrote, and that is final.
     ///
     /// # Errors
-    /// If the new format cannot be noted: then all is still written twice.
+    /// If the new format cannot be recorded. The bypass then stays off.
     pub fn write_once(&self) -> Result<(), CheckpointError> {
         if !self.0.engine.reserves_space() {
             let disk = self.0.engine.root.display();
@@ -368,7 +374,8 @@ impl Disk {
         queued.into_iter().chain(engine.bypass.oldest_write()).min()
     }
 
-    /// More is staged than memory or the write-ahead log's budget allow for: hold new data back.
+    /// Whether pending writes exceed the memory or WAL budget, so that callers should hold new data
+    /// back.
     pub fn is_saturated(&self) -> bool {
         self.0.engine.budget.is_saturated()
     }
@@ -378,12 +385,12 @@ impl Disk {
         self.0.engine.budget.is_nearly_saturated()
     }
 
-    /// As [`Log::is_swamped`].
+    /// As [`Log::is_over_hard_limit`].
     pub fn is_over_hard_limit(&self) -> bool {
         self.0.engine.budget.is_over_hard_limit()
     }
 
-    /// Calls `f` once the disk is not saturated, or is gone.
+    /// Calls `f` once the disk is not saturated, or has stopped.
     pub fn when_relieved(&self, f: Box<dyn FnOnce() + Send>) {
         self.0.engine.when_relieved(f);
     }
@@ -396,7 +403,7 @@ impl Disk {
         self.0.checkpoint()
     }
 
-    /// Does one step of the work of the committer and the copier. Says whether there was any.
+    /// Runs one step of the committer and the copier. Returns whether either made progress.
     pub fn pump(&self) -> bool {
         self.0.workers.pump_once()
     }
@@ -425,14 +432,14 @@ impl Disk {
         was_due
     }
 
-    /// Is called once, when the disk has failed and takes nothing any more.
+    /// Registers a callback that runs once, when the disk fails.
     pub fn on_fatal(&self, f: Box<dyn Fn(&str) + Send + Sync>) {
         self.0.engine.status.set_on_fatal(f);
     }
 
-    /// Is called after each durable write of the write-ahead log, on the committer's thread, with its time and its
-    /// bytes (padding included): be quick. The first caller wins. A group whose large entries went straight to their
-    /// segments has such a write too, on the same disk.
+    /// Registers a callback for each durable WAL write, with its duration and its bytes including
+    /// padding. It runs on the committer's thread, so it must be quick. Only the first registration
+    /// counts. A group whose entries bypassed the WAL has such a write too.
     pub fn on_sync(&self, f: Box<dyn Fn(std::time::Duration, u64) + Send + Sync>) {
         if self.0.engine.on_sync.set(f).is_err() {
             tracing::warn!("a second observer of syncs is ignored");
@@ -527,7 +534,7 @@ impl DiskInner {
 
     fn join_threads(&self) {
         let threads = std::mem::take(&mut *self.threads.lock());
-        // The keeper may be the one that drops the last handle.
+        // The maintenance thread may be the one that drops the last handle.
         let own = std::thread::current().id();
         for thread in threads.into_iter().filter(|t| t.thread().id() != own) {
             if thread.join().is_err() {

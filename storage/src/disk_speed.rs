@@ -1,8 +1,8 @@
-//! What a disk takes by itself: synced writes by size and depth, and small ones at a fixed rate.
+//! Measures a disk without a broker: the throughput of synced writes by size and queue depth, and
+//! the latency of small ones at a fixed rate.
 //!
-//! Promise: it takes seconds, a file of 128 MiB that has no name, and no more than 1.2 GB of writes. It is refused
-//! in a folder that holds a broker's data.
-//! Not here: what a broker makes of its disk.
+//! The measurement takes seconds, uses an unlinked file of 128 MiB, and writes at most 1.2 GB. It
+//! refuses a directory that holds a broker's data.
 
 use crate::identity::FORMAT_FILE;
 use crate::mmap::AlignedBuf;
@@ -17,27 +17,27 @@ use std::time::{Duration, Instant};
 const FILE_BYTES: u64 = 128 << 20;
 const SIZES: [usize; 4] = [4 << 10, 64 << 10, 256 << 10, 1 << 20];
 const DEPTHS: [usize; 2] = [1, 8];
-/// How long writes of one size and depth go on; they also end with the file.
+/// How long each combination of size and depth runs, unless it reaches the end of the file first.
 const PATIENCE: Duration = Duration::from_millis(600);
 
 const PACED_BYTES: usize = 4 << 10;
 const PACED_EVERY: Duration = Duration::from_millis(5);
 const PACED_WRITES: u32 = 800;
 
-/// Files that say whose folder this is: logd's, and Apache Kafka's.
+/// Files that mark a data directory of logd or of Apache Kafka.
 const OF_BROKERS: [&str; 2] = [FORMAT_FILE, "meta.properties"];
 
 /// Writes of one size, each durable before its writer goes on.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct SyncedWrites {
     pub bytes: usize,
-    /// How many writers there are at once.
+    /// The number of concurrent writers.
     pub depth: usize,
     pub bytes_per_second: f64,
 }
 
-/// How long small synced writes take that come at a fixed rate, each from the moment when it was due: one that
-/// stalls makes the next ones late, as it would a broker's.
+/// The latency of small synced writes at a fixed rate. Each is measured from when it was due, so a
+/// stall also delays the following writes, as it would in a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PacedWrites {
     pub bytes: usize,
@@ -54,7 +54,7 @@ pub struct DiskSpeed {
 }
 
 impl fmt::Display for DiskSpeed {
-    /// Lines for people: a table of MB/s, and a sentence.
+    /// Formats a table of throughputs and a line of latencies.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the disk, synced writes, MB/s:")?;
         for writes in self.synced.chunk_by(|a, b| a.bytes == b.bytes) {
@@ -93,10 +93,10 @@ pub enum DiskSpeedError {
     Io { path: PathBuf, source: io::Error },
 }
 
-/// Measures the disk on which a folder lies; blocks for ten seconds or so.
+/// Measures the disk that holds a directory. Blocks for about ten seconds.
 ///
 /// # Errors
-/// A broker's folder, too little space, or a failed write.
+/// If the directory holds a broker's data or has too little space, or a write fails.
 pub fn disk_speed(dir: &Path) -> Result<DiskSpeed, DiskSpeedError> {
     let path = dir.to_owned();
     if OF_BROKERS.iter().any(|name| dir.join(name).exists()) {
@@ -130,7 +130,7 @@ fn measure(dir: &Path) -> io::Result<DiskSpeed> {
     Ok(DiskSpeed { synced, paced })
 }
 
-/// A file without a name, written to once: the first write to a block costs more.
+/// An unlinked file that is filled in advance, because the first write to a block costs more.
 struct Probe {
     file: Arc<dyn VfsFile>,
     /// Writes are durable when they return.
@@ -149,7 +149,7 @@ impl Probe {
         };
         let (file, direct) = match RealFs.open(&path, how) {
             Err(e) if e.kind() == io::ErrorKind::InvalidInput => {
-                // Some file systems make the file before they refuse.
+                // Some file systems create the file before they refuse direct I/O.
                 let how = Open {
                     create: true,
                     create_new: false,
@@ -178,7 +178,8 @@ impl Probe {
         self.file.sync_data()
     }
 
-    /// Bytes per second of so many writers at once, each in its own part of the file.
+    /// The throughput in bytes per second of `depth` concurrent writers, each in its own part of
+    /// the file.
     fn at_full_speed(&self, bytes: usize, depth: usize) -> io::Result<f64> {
         let begun = Instant::now();
         let part = FILE_BYTES / depth as u64;
@@ -229,7 +230,7 @@ mod tests {
     use super::*;
     use std::fs;
 
-    /// Beside the program: a folder for temporary files may lie in memory.
+    /// Next to the test binary, because the temporary directory may be in memory.
     fn folder(name: &str) -> PathBuf {
         let program = std::env::current_exe().unwrap();
         let dir = program.with_file_name(format!("{name}-{}", std::process::id()));

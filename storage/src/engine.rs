@@ -31,14 +31,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tracing::{error, warn};
 
-/// Waiters look again after this long even if nobody wakes them: a lost wake-up costs no more than
-/// this.
+/// Waiters recheck their condition at this interval, which bounds the cost of a lost wake-up.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// A checkpoint is due after so many bytes went straight to segments: a start after a crash has their rows to apply.
+/// A checkpoint is due after this many bytes have bypassed the WAL, because recovery has to replay
+/// their index entries.
 const PLACED_BYTES_MAX: u64 = 512 << 20;
 
-/// Told the time of each durable write and its bytes, padding included.
+/// Receives the duration of each durable WAL write and its bytes, including padding.
 pub(crate) type OnSync = Box<dyn Fn(Duration, u64) + Send + Sync>;
 
 pub(crate) struct Engine {
@@ -67,9 +67,9 @@ pub(crate) struct Engine {
     /// A WAL file is to be prepared, or a checkpoint is due.
     pub maintenance: WakeSignal,
     next_segment: AtomicU64,
-    /// Large writes go straight to their segments.
+    /// Whether large appends may go straight to their segments.
     placing: AtomicBool,
-    /// `placed_bytes` of the statistics at the last checkpoint.
+    /// The value of the counter `bypassed_bytes` at the last checkpoint.
     placed_before: AtomicU64,
 }
 
@@ -102,7 +102,7 @@ pub(crate) enum Gone {
     NoSpace,
 }
 
-/// Where a disk goes on after recovery.
+/// Where writing continues after recovery.
 pub(crate) struct Resume {
     pub next_op: u64,
     pub position: Position,
@@ -154,7 +154,7 @@ impl Engine {
             on_sync: OnceLock::new(),
             progress: ProgressSignal::default(),
             maintenance: WakeSignal::default(),
-            // The start's number makes it unique for ever without being written anywhere.
+            // The start count makes segment ids unique without storing a counter.
             next_segment: AtomicU64::new(identity.start << 32),
             scheduler: DiskScheduler::new(options.pump),
             placing: AtomicBool::new(false),
@@ -179,7 +179,7 @@ impl Engine {
         self.segment(key, origin)
     }
 
-    /// A number that no other segment of this disk ever has.
+    /// An id that no other segment of this disk ever has.
     pub fn next_segment_id(&self) -> u64 {
         self.next_segment.fetch_add(1, Ordering::Relaxed)
     }
@@ -214,7 +214,7 @@ impl Engine {
         }
     }
 
-    /// Ends the threads after what they are doing; what is queued fails.
+    /// Stops the threads after their current work, and fails the queued operations.
     pub fn shut(&self) {
         self.status.close();
         self.fail_pending(CLOSED);
@@ -267,8 +267,7 @@ impl Engine {
         }
     }
 
-    /// While the guard lives, a panic takes the disk out of service: a worker that is gone must not be
-    /// waited for.
+    /// While the guard lives, a panic poisons the disk, so that nothing waits for the dead worker.
     pub fn poison_on_panic(&self, worker: &'static str) -> PoisonOnPanic<'_> {
         PoisonOnPanic {
             engine: self,
@@ -295,7 +294,8 @@ impl Engine {
         self.placing.load(Ordering::Acquire)
     }
 
-    /// Asks for space that a file has already.
+    /// Tests whether the file system can reserve space, by reserving a byte that a file already
+    /// has.
     pub fn reserves_space(&self) -> bool {
         let how = Open {
             write: true,
@@ -306,12 +306,12 @@ impl Engine {
         !reserved.is_err_and(|e| e.kind() == io::ErrorKind::Unsupported)
     }
 
-    /// Only after the file `format` says 2.
+    /// Call this only after the file `format` says 2.
     pub fn start_placing(&self) {
         self.placing.store(true, Ordering::Release);
     }
 
-    /// The file system cannot do it.
+    /// Called when the file system turns out not to support synced writes of a range.
     pub fn stop_placing(&self) {
         if self.placing.swap(false, Ordering::AcqRel) {
             warn!(disk = %self.root.display(), "this file system syncs only whole files: all is written twice");
@@ -323,7 +323,7 @@ impl Engine {
         placed.saturating_sub(self.placed_before.load(Ordering::Relaxed)) > PLACED_BYTES_MAX
     }
 
-    /// A checkpoint begins.
+    /// Called when a checkpoint begins.
     pub fn count_placed_anew(&self) {
         let placed = self.stats.placed_bytes.load(Ordering::Relaxed);
         self.placed_before.store(placed, Ordering::Relaxed);

@@ -4,7 +4,7 @@ use crate::{EntryId, Want};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Damage in a file: bytes that were durable once do not read back as they were written.
+/// Corruption in a file: bytes that were durable do not read back as they were written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{path} is damaged at byte {position}: {what}. Run `logctl debug verify` on the data directory; \
@@ -48,8 +48,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// A file that is read as a whole could not be. One that is too large is damaged: logd never wrote
-    /// it like that, and trying again does not help.
+    /// The error for a failed read of a whole file. An oversized file counts as corrupt, because
+    /// logd never writes one and a retry would not help.
     pub(crate) fn reading(path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         match source.kind() {
@@ -67,7 +67,7 @@ impl OpenError {
     }
 }
 
-/// Why a log takes no change of any kind.
+/// Why a log refuses a change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     #[error("the disk failed and takes nothing any more: {0}")]
@@ -121,7 +121,7 @@ pub enum ReadError {
     Moved { path: PathBuf },
 }
 
-/// Why files do not go to another disk, or do not arrive here.
+/// Why segment files cannot be sent to or received from another disk.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
     #[error("no segment ends at offset {next_offset} any more: a newer snapshot is needed")]
@@ -144,7 +144,7 @@ pub enum FilesError {
     },
 }
 
-/// Why segments were not rewritten: they are as they were.
+/// Why a rewrite failed. The segments are unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum RewriteError {
     #[error("the segments to be rewritten changed meanwhile: look at them again")]

@@ -1,9 +1,10 @@
-//! A data directory's identity: a number drawn when it was created, how often it was started, and
-//! whether it was closed cleanly.
+//! A data directory's identity: a random id from its creation, its number of starts, and whether it
+//! was closed cleanly.
 //!
-//! Promise: the number of starts rises by one per start and never falls, so whoever remembers it
-//! notices if an older copy of the files was restored. Starts that nobody has heard of count too, so the file also has
-//! the last start that was *published*. A build that does not know that field drops it, and publishes every start.
+//! The number of starts increases by one with each start, so a peer that remembers it notices when
+//! an older copy of the files is restored. It also counts starts that no peer has seen, so the file
+//! stores the last *published* start too. A build that does not know that field drops it, and
+//! publishes every start.
 
 use crate::codec::{Put, Take, crc};
 use crate::error::OpenError;
@@ -16,17 +17,16 @@ use std::sync::Arc;
 pub(crate) const FILE: &str = "disk";
 pub(crate) const FORMAT_FILE: &str = "format";
 pub(crate) const FORMAT: &str = "logd data directory, format ";
-/// In format 2 the write-ahead log may say of an entry that its payload is in its segment (see `bypass`).
+/// In format 2, a WAL entry may refer to a payload that is only in its segment (see `bypass`).
 pub(crate) const FORMAT_NEWEST: u32 = 2;
 pub(crate) const FORMAT_OLDEST: u32 = 1;
 const MAGIC: [u8; 8] = *b"logd.dsk";
 /// The format and the identity each take less than a hundred bytes.
 pub(crate) const SMALL_FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Names that may lie in an otherwise empty directory.
+/// Names that are allowed in an otherwise empty directory.
 const HARMLESS: [&str; 2] = ["LOCK", "lost+found"];
 
-/// A disk's identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskIdentity {
     /// The disk's incarnation: a wiped directory gets another one.
@@ -51,7 +51,7 @@ impl StoredIdentity {
     }
 }
 
-/// Replaces a small file as a whole.
+/// Atomically and durably replaces a small file.
 pub(crate) fn replace(fs: &Arc<dyn Vfs>, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let (temporary, path) = (dir.join(format!("{name}.tmp")), dir.join(name));
     let how = Open {
@@ -181,7 +181,7 @@ pub(crate) fn start(
     Ok((now, format))
 }
 
-/// The format of a directory, which becomes one of ours if it is empty.
+/// Reads a directory's format. An empty directory is initialized.
 fn format_of(fs: &Arc<dyn Vfs>, root: &Path) -> Result<u32, OpenError> {
     let io = |what: &'static str| {
         move |source| OpenError::Io {

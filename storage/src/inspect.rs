@@ -1,10 +1,11 @@
-//! Reads a data directory offline, to inspect it or to look for damage.
+//! Reads a data directory offline, to inspect it or to check it for corruption.
 //!
-//! Promise: nothing is written, not even the lock; damage is a [`Finding`] and never an error or a panic; one
-//! group, one row and one payload are in memory at a time, and the checkpoint, except in [`Directory::read_log`].
-//! Invariant: a directory that a running process has locked is refused unless the caller insists, because
-//! its files change while they are read.
-//! Not here: what payloads mean. [`Directory::verify`] hands each to its caller, who may know.
+//! Nothing is written, not even the lock file. Corruption is reported as a [`Finding`], never as an
+//! error or a panic. Only the checkpoint, one WAL group, one index entry and one payload are in
+//! memory at a time, except in [`Directory::read_log`].
+//!
+//! A directory that a running process has locked is refused by default, because its files change
+//! while they are read. Payloads are opaque here; [`Directory::verify`] passes each to its caller.
 
 mod log_contents;
 mod placed;
@@ -35,11 +36,11 @@ use std::sync::Arc;
 pub enum Severity {
     /// Normal after a crash, or no longer needed: nothing is lost.
     Note,
-    /// Bytes that were durable once are not what they were.
+    /// Bytes that were durable have changed or are missing.
     Damage,
 }
 
-/// Something that is not as it should be, and where.
+/// An anomaly and its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     pub severity: Severity,
@@ -92,7 +93,7 @@ impl From<OpenError> for Finding {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfRunning {
     Refuse,
-    /// What is read may change meanwhile: findings may be false.
+    /// The files may change while they are read, so findings may be false.
     ReadAnyway,
 }
 
@@ -109,7 +110,7 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// The logs as they were, one by one.
+    /// The images of the logs.
     pub fn logs(&self) -> impl Iterator<Item = Result<LogImage, Finding>> + '_ {
         self.head.images().map(|image| {
             image.ok_or_else(|| Finding::damage(&self.path, 0, "a log does not decode"))
@@ -141,7 +142,7 @@ pub struct WalOperation {
 /// What an operation does to its log.
 #[derive(Debug, Clone)]
 pub enum Change {
-    /// The row's position is not known before it is copied.
+    /// The entry's position in its segment is not known before it is copied.
     Entry {
         row: Row,
         payload: Bytes,
@@ -152,7 +153,7 @@ pub enum Change {
         row: Row,
         new_segment: bool,
     },
-    /// The number of the segment that the next entry starts.
+    /// Announces the id of the segment that the next entry starts.
     Begin {
         segment: u64,
         base_index: u64,
@@ -258,7 +259,7 @@ impl From<Operation> for Change {
     }
 }
 
-/// A data directory that is only read.
+/// A read-only view of a data directory.
 #[derive(Debug, Clone)]
 pub struct Directory {
     fs: Arc<dyn Vfs>,
@@ -296,7 +297,8 @@ impl Directory {
         })
     }
 
-    /// A process has it open: what is read here may change meanwhile.
+    /// Whether another process has the directory open, so that its files may change while they are
+    /// read.
     pub fn is_running(&self) -> bool {
         self.running
     }
@@ -420,7 +422,7 @@ impl Directory {
         Ok(names.iter().filter_map(|n| n.parse().ok()).collect())
     }
 
-    /// The ledgers in a log's folder, in order of their first offset.
+    /// The index files in a log's directory, in order of their first offset.
     ///
     /// # Errors
     /// If the folder cannot be listed.
@@ -440,7 +442,7 @@ impl Directory {
     /// Reads one segment of this directory, see [`SegmentReader::open`].
     ///
     /// # Errors
-    /// If there is no ledger, or its header is damaged.
+    /// If there is no index file, or its header is corrupt.
     pub fn segment(&self, path: &Path) -> Result<SegmentReader, Finding> {
         SegmentReader::open(&self.fs, path)
     }

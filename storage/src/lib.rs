@@ -1,27 +1,29 @@
-//! One disk: a shared write-ahead log and many append-only logs of opaque payloads.
+//! The storage of one data directory: a shared write-ahead log (WAL), and many append-only logs of
+//! opaque payloads.
 //!
-//! Promise: when a [`Done`] is called with `Ok`, what it stands for survives a power cut; what was
-//! never acknowledged may vanish, but is never served torn. Of an entry this crate understands only
-//! the index, the term and the number of records.
-//! Not here: Kafka's requests, Raft's rules, an async runtime, a clock of its own.
+//! An operation whose [`DoneCallback`] was called with `Ok` survives a power cut. One that was
+//! never acknowledged may be lost, but is never served torn. This crate interprets only an entry's
+//! index, term and number of records. It knows nothing of Kafka's requests or Raft's rules, and
+//! needs no async runtime.
 //!
 //! ```text
 //! DIR/
 //!   LOCK                     held while the directory is open
 //!   format                   "logd data directory, format 1"
-//!   disk                     who the disk is: id, starts, whether it was closed cleanly   (see `identity`)
+//!   disk                     identity: id, starts, whether it was closed cleanly (see `identity`)
 //!   checkpoint               all logs, and where in the write-ahead log to go on from     (see `checkpoint`)
 //!   wal-active               which write-ahead file is being written                      (see `wal::active`)
 //!   wal/NUMBER.wal           groups of operations, 64 MiB each or one larger group        (see `wal`, `wal::group`)
 //!   wal/NUMBER.spare         files to be used again
 //!   logs/TOPIC-PARTITION/    one log
 //!     OFFSET.ID.log          payloads, byte for byte what a fetch sends
-//!     OFFSET.ID.idx          one 64-byte row per entry                                    (see `segment::ledger`)
+//!     OFFSET.ID.idx          one 64-byte index entry per entry                    (see `segment::index_format`)
 //!   trash/                   deleted logs and files, until their space is freed
 //! ```
-//! An entry is acknowledged when its group is in `wal/`; it is copied to its segment afterwards,
-//! and the group's file is used again when a checkpoint has synced the segment. Sealed segments may
-//! be rewritten with fewer records (see `log::rewrite`). All numbers are little-endian.
+//! An entry is acknowledged when its group is durable in `wal/`. It is copied to its segment
+//! afterwards, and the WAL file is reused once a checkpoint has synced that segment. Sealed
+//! segments may be rewritten with fewer records (see `log::rewrite`). All numbers are
+//! little-endian.
 
 mod append_rate;
 mod backpressure;

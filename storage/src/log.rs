@@ -1,9 +1,9 @@
-//! One log: appends, truncations, purges and votes go to the disk's queue and change what is readable.
+//! One log. Appends, truncations, purges and votes change its state (see `state`), and are queued
+//! for the WAL.
 //!
-//! Promise: an operation is visible when its method returns, and durable when its `done` is called with
-//! `Ok`; operations of one log become durable in the order of the calls. No method waits for a disk
-//! write; reading may touch a cold page, see [`ReadPlan`].
-//! Not here: how state changes (see `state`), how reads find their bytes (see `read`).
+//! An operation is visible when its method returns, and durable when its `done` is called with
+//! `Ok`. A log's operations become durable in the order of the calls. No method waits for a disk
+//! write, but a read may touch a page that is not cached; see [`ReadPlan`].
 //!
 //! [`ReadPlan`]: crate::ReadPlan
 
@@ -59,7 +59,7 @@ impl LogInner {
         }
     }
 
-    /// Queues one operation that was just done to the state.
+    /// Queues an operation that was just applied to the state.
     pub fn submit(
         self: &Arc<Self>,
         state: &mut State,
@@ -73,8 +73,8 @@ impl LogInner {
         state.set_last_op(op);
     }
 
-    /// An operation that may drop segments or end the growing one; `describe` makes the operation
-    /// to be written from the new state.
+    /// Applies and queues a change that may drop segments or seal the active one. `describe` builds
+    /// the WAL operation from the new state.
     fn reshape(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, State>,
@@ -127,7 +127,7 @@ impl LogInner {
         }
     }
 
-    /// Takes checked entries into the state.
+    /// Adds validated entries to the state.
     fn stage_entries(
         self: &Arc<Self>,
         state: &mut State,
@@ -167,7 +167,8 @@ impl LogInner {
         (staged, sealed)
     }
 
-    /// Says which segment begins, so that recovery finds what will be placed there.
+    /// Stages the operation that records a new segment's id, so that recovery finds the payloads
+    /// that bypass the WAL.
     fn begin(self: &Arc<Self>, segment: &Arc<SegmentFile>) -> Option<Staged> {
         if !self.engine.places() {
             return None;
@@ -270,7 +271,7 @@ impl Log {
         Ok(())
     }
 
-    /// Drops the entries behind `keep`; all of them for `None`.
+    /// Drops the entries after `keep`, or all entries for `None`.
     ///
     /// # Errors
     /// Nothing was dropped, and `done` will not be called.
@@ -301,8 +302,9 @@ impl Log {
         Ok(())
     }
 
-    /// From now on a purge keeps the segments that reach above this offset: they become the base.
-    /// For an owner that still needs the records when Raft no longer needs the entries.
+    /// From now on, a purge moves the segments that reach above this offset into the base instead
+    /// of dropping them. This is for an owner that still needs the records when Raft no longer
+    /// needs the entries.
     pub fn set_floor(&self, offset: i64) {
         self.0.state.lock().floor = Some(offset);
     }
@@ -357,7 +359,7 @@ impl Log {
         Ok(true)
     }
 
-    /// Saves the owner's vote, behind everything appended before.
+    /// Saves the owner's vote, after everything appended before.
     ///
     /// # Errors
     /// Nothing was saved, and `done` will not be called.
@@ -389,13 +391,13 @@ impl Log {
         self.0.state.lock().vote.clone()
     }
 
-    /// The row of an entry, if it is present and its ledger can be read.
+    /// The index entry at a Raft index, if it is present and can be read.
     pub fn entry_row(&self, index: u64) -> Option<Row> {
         let row = self.0.state.lock().row(index);
         self.0.known(row).flatten()
     }
 
-    /// The last control entry of a kind up to an index, of those present.
+    /// The last control entry of this subtype at or before the index `upto`.
     pub fn last_control(&self, number: u8, upto: u64) -> Option<(EntryId, Bytes)> {
         let state = self.0.state.lock();
         let mut entries = state.control.range(..=upto).rev();
@@ -416,7 +418,7 @@ impl Log {
         self.0.state.lock().terms.clone()
     }
 
-    /// Oldest first, the base's among them; the last one grows unless it is sealed.
+    /// All segments including the base's, oldest first. The last one is active unless it is sealed.
     pub fn segments(&self) -> Vec<SegmentInfo> {
         self.0.state.lock().infos()
     }
@@ -425,7 +427,8 @@ impl Log {
         self.0.state.lock().all_segments().map(|s| s.bytes).sum()
     }
 
-    /// Several times as much is staged on its disk as memory allows for: refuse what can be sent again.
+    /// Whether the disk's pending writes take several times their memory budget. Callers should
+    /// then refuse appends that can be retried.
     pub fn is_swamped(&self) -> bool {
         self.0.engine.budget.is_over_hard_limit()
     }
@@ -458,7 +461,7 @@ impl Log {
                 .take_from_reserve(bytes, self.0.state.lock().uncopied_bytes())
     }
 
-    /// Ends the growing segment: the next entry starts a new one.
+    /// Seals the active segment, so that the next entry starts a new one.
     pub fn roll(&self) {
         let sealed = self.0.state.lock().seal();
         self.0

@@ -1,9 +1,9 @@
-//! Read-only maps, aligned memory, and system calls that no library wraps: the one file with `unsafe`.
+//! Read-only memory maps, aligned buffers, and system calls that no library wraps. This is the only
+//! file with `unsafe` code.
 //!
-//! Invariant: a map covers bytes that exist and are never truncated while it lives, so reading it
-//! cannot raise SIGBUS but for a medium error; nobody writes through a map. Readers call [`Mapped::load`] before, which
-//! says of such an error instead.
-//! Not here: which files are mapped, and for how long: an [`Arc`] in every slice keeps a map alive.
+//! A map covers bytes that exist and are never truncated while it lives, so only a medium error can
+//! raise SIGBUS. Readers first call [`Mapped::load`], which reports such an error instead. Nothing
+//! writes through a map. Every slice holds an [`Arc`] that keeps its map alive.
 #![allow(unsafe_code)]
 
 use bytes::Bytes;
@@ -21,13 +21,13 @@ use std::sync::{Arc, OnceLock};
 /// Alignment of direct I/O: the largest logical block size of common disks.
 pub const ALIGNMENT: usize = 4096;
 
-/// What [`Mapped::load_once`] asks for at a time.
+/// The unit in which [`Mapped::load_once`] loads.
 const PIECE_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 struct FileMap {
     map: Mmap,
-    /// A bit for each piece that was read once.
+    /// One bit for each chunk that has been loaded.
     read: Box<[AtomicU64]>,
     counted_in: OnceLock<Arc<()>>,
 }
@@ -139,8 +139,8 @@ impl Mapped {
     /// Brings the range into memory. Blocks on the disk.
     ///
     /// # Errors
-    /// If the medium does not give all of it, or the file was emptied. Whoever reads such a range gets a signal that
-    /// ends the process; so does a reader on a kernel before 5.14, which cannot tell.
+    /// If the device cannot read all of it, or the file was truncated. Accessing such a range
+    /// raises SIGBUS. Kernels before 5.14 cannot report this in advance.
     pub(crate) fn load(&self, range: Range<usize>) -> io::Result<()> {
         let View::Map(file) = &self.0 else {
             return Ok(());
@@ -156,7 +156,8 @@ impl Mapped {
         })
     }
 
-    /// As [`Self::load`], but only what nobody has read through this map yet: for those who look at a few bytes often.
+    /// Like [`Self::load`], but skips the chunks that were loaded through this map before. Suits
+    /// frequent small reads.
     pub(crate) fn load_once(&self, range: Range<usize>) -> io::Result<()> {
         let View::Map(file) = &self.0 else {
             return Ok(());
@@ -178,7 +179,7 @@ unsafe extern "C" {
     fn mincore(addr: *mut core::ffi::c_void, length: usize, vec: *mut u8) -> i32;
 }
 
-/// Begins to write a range of a file back, and waits for nothing.
+/// Starts the writeback of a range, without waiting for it.
 ///
 /// # Errors
 /// As `sync_file_range(2)`.
@@ -245,7 +246,8 @@ impl Deref for Mapped {
     }
 }
 
-/// Memory whose address and capacity are multiples of [`ALIGNMENT`], zeroed at birth, as direct I/O wants it.
+/// Zero-initialized memory for direct I/O, whose address and capacity are multiples of
+/// [`ALIGNMENT`].
 #[derive(Debug)]
 pub struct AlignedBuf {
     memory: NonNull<u8>,

@@ -11,7 +11,7 @@ const GROUP_BYTES_MAX: usize = 4 << 20;
 /// Who does the background work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Pump {
-    /// Threads of the disk's own.
+    /// The disk's own threads.
     #[default]
     Threads,
     /// The caller, by [`crate::Disk::pump`]: for simulations.
@@ -30,8 +30,8 @@ pub struct DiskOptions {
     pub tail_budget_bytes: usize,
     /// Free space below which [`crate::Space::accepting`] is false.
     pub reserve_bytes: u64,
-    /// What one write has for one segment goes straight there if it is at least this long, once
-    /// [`crate::Disk::write_once`] was called.
+    /// The minimum size of a write to one segment that bypasses the WAL, once
+    /// [`crate::Disk::enable_wal_bypass`] was called.
     pub placed_bytes_min: u64,
     /// Segments open at once; each may take two descriptors and two maps.
     pub open_segments_max: usize,

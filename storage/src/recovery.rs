@@ -1,8 +1,9 @@
-//! From files to logs: the checkpoint's images, then the write-ahead log from its position on.
+//! Recovers the logs: loads the checkpoint's images, then replays the WAL from the checkpoint's
+//! position.
 //!
-//! Promise: every operation that was acknowledged is there again; one that was not is there whole
-//! or not at all. Recovering twice gives the same result.
-//! Not here: payloads that are in their segments already (see `placed`), and which groups of the write-ahead log are a torn tail and which are damage (see `wal::reader`).
+//! Every acknowledged operation is restored. An unacknowledged one is restored completely or not at
+//! all. Recovering twice gives the same result. `wal::reader` distinguishes a torn tail from
+//! corruption, and `bypassed` handles payloads that are only in their segments.
 
 mod placed;
 mod replay;
@@ -105,7 +106,7 @@ impl DiskScan {
     }
 }
 
-/// Opens what lies in `root`. The caller holds its lock and has its identity.
+/// Recovers the directory `root`. The caller holds its lock and has read its identity.
 pub(crate) fn recover(
     fs: Arc<dyn Vfs>,
     root: &Path,
@@ -207,8 +208,8 @@ fn make_durable(engine: &Engine, files: &WalFiles, last: &Found) -> Result<(), O
     }
 }
 
-/// Logs begin in the write-ahead log: without it and without a checkpoint there is nothing to tell what
-/// their files hold.
+/// Refuses log files in a directory that has neither a checkpoint nor WAL groups, because nothing
+/// describes their contents.
 fn refuse_forgotten_logs(fs: &Arc<dyn Vfs>, root: &Path) -> Result<(), OpenError> {
     let dir = root.join("logs");
     let names = fs.read_dir(&dir).map_err(io_error("list", &dir))?;

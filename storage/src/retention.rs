@@ -1,9 +1,7 @@
-//! Which segments of a log have expired, by age or size: a pure function of the segments, a policy
-//! and a time.
+//! Decides which segments of a log have expired, by age or size. Pure.
 //!
-//! Promise: it only returns a new start offset. The owner drops the segments, and may have to ask
-//! other replicas first.
-//! Not here: clocks, files.
+//! The result is only a new start offset. The log's owner drops the segments, and may have to
+//! consult other replicas first.
 
 use crate::SegmentInfo;
 
@@ -13,9 +11,9 @@ pub struct Policy {
     pub max_age_ms: Option<i64>,
 }
 
-/// The offset where the log may start after dropping whole segments; `None` if all must stay.
-/// A segment goes by age when its newest record is too old, the growing one too; by size only if
-/// what stays still holds `max_bytes`.
+/// The log's start offset after dropping the expired segments; `None` if none has expired. A
+/// segment, even the active one, expires by age when its newest record is too old. It expires by
+/// size only if the remaining segments still hold `max_bytes`.
 pub fn expired(segments: &[SegmentInfo], policy: Policy, now_ms: i64) -> Option<i64> {
     let by_age = segments.iter().take_while(|s| is_old(s, policy, now_ms));
     let by_size = too_much(segments, policy);

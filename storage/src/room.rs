@@ -1,6 +1,4 @@
-//! What to say of a disk without room: what it lacks, and what helps. Pure.
-//!
-//! Not here: when there is no room (see `disk`).
+//! Words the advice that is logged when a disk refuses new data. `disk` decides when it does. Pure.
 
 use crate::DiskOptions;
 

@@ -15,7 +15,7 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 use window::{SMALL_GROUP_BYTES_MAX, WalWrite, WindowController, WriteWindow};
 
-/// Light logs count as active for so long after an append.
+/// Light logs count as active for this long after an append.
 const PROTECT_FOR: Duration = Duration::from_secs(1);
 
 /// What a WAL group takes from backlogs while light logs are active, and otherwise.
@@ -32,7 +32,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const YIELD_GROUPS_MAX: usize = 2;
 const YIELD_MAX: Duration = Duration::from_millis(10);
 
-/// After a larger group, the WAL counts as busy for so long.
+/// After a larger group, the WAL counts as busy for this long.
 const BUSY_GROUP_BYTES: usize = 128 << 10;
 const BUSY_FOR: Duration = Duration::from_millis(250);
 
@@ -303,7 +303,7 @@ impl DiskScheduler {
         }
     }
 
-    /// How often the window was asked for.
+    /// The number of requests that have entered the window.
     #[cfg(test)]
     pub fn admissions(&self) -> u64 {
         self.state.lock().next_ticket

@@ -1,11 +1,14 @@
-//! One segment's two files: the `.log`, byte for byte what a fetch sends, and its ledger, the `.idx`.
+//! A segment's two files: the `.log`, which holds exactly the bytes that a fetch sends, and its
+//! index, the `.idx`.
 //!
-//! Promise: what is below `written_rows` can be read, by any thread, while the writer goes on.
-//! Invariant: a place in a segment never gets two different contents. A truncation ends the segment
-//! and a successor takes the tail, so a copy that is late can never overwrite its replacement; file
-//! names carry a number that no other segment of this disk ever has.
-//! Not here: which rows are present (see `log::state`), when to write or sync (see `copier`, `checkpoint`), and what comes to the
-//! `.log` before its rows (see `segment/placed`).
+//! Any thread can read the entries below `written_entries` while the writer continues.
+//!
+//! A position in a segment never gets two different contents. A truncation seals the segment, and
+//! later entries go to a new one, so a late copy cannot overwrite its replacement. File names
+//! contain an id that is unique on the disk.
+//!
+//! `log::state` knows which entries belong to the log. `copier` and `checkpoint` decide when to
+//! write and sync.
 
 pub(crate) mod last_write;
 pub(crate) mod ledger;
@@ -34,10 +37,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
-/// Space is taken in doubling steps: an almost idle log holds little, a busy one asks rarely.
+/// Space is reserved in doubling steps, so that an idle log holds little and a busy one allocates
+/// rarely.
 const LOG_STEP_BYTES: Range<u64> = 64 << 10..16 << 20;
 const LEDGER_STEP_BYTES: Range<u64> = 4 << 10..1 << 20;
-/// Shorter pieces keep a disk busy with many small writes.
+/// The minimum size of a writeback. Shorter ones keep a disk busy with many small writes.
 pub(crate) const BEGIN_SYNC_BYTES: u64 = 64 << 10;
 
 /// A segment as retention and its owner see it.
@@ -47,17 +51,17 @@ pub struct SegmentInfo {
     pub last: EntryId,
     pub next_offset: i64,
     pub bytes: u64,
-    /// Of the newest record. Where none has a time: when it was last written to, as of the last
-    /// [`crate::Log::look_at_ages`]; -1 if that is not known.
+    /// The newest record's timestamp. If no record has one, this is the time of the last write as
+    /// of the last [`crate::Log::update_segment_ages`], or -1 if that is unknown.
     pub max_timestamp: i64,
-    /// Of the first record that has a time; -1 if none has.
+    /// The timestamp of the first record that has one, or -1.
     pub first_timestamp: i64,
     pub sealed: bool,
-    /// It was rewritten, and its rewriter called it clean.
+    /// Whether the segment was rewritten and marked as clean.
     pub clean: bool,
 }
 
-/// What is to be written for one entry.
+/// An entry to be copied to its segment.
 #[derive(Debug)]
 pub(crate) struct Copy {
     pub segment: Arc<SegmentFile>,
@@ -69,7 +73,7 @@ pub(crate) struct Copy {
 /// What a write left to be synced.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Written {
-    /// The files are new: their folder too.
+    /// The files are new, so their directory needs a sync too.
     pub created: bool,
     /// The segment was clean before.
     pub newly_dirty: bool,
@@ -109,32 +113,34 @@ pub(crate) struct SegmentFile {
     pub ledger_path: PathBuf,
     fs: Arc<dyn Vfs>,
     open_files: Arc<OpenFiles>,
-    /// Rows that are in the files, with their bytes. Published with Release after both are written.
+    /// The number of entries whose payload and index entry are in the files. Stored with `Release`
+    /// after both are written.
     written_rows: AtomicU64,
     written_bytes: AtomicU64,
-    /// Where the `.log` ends: at `written_bytes`, or behind it where payloads came before their rows.
+    /// The end of the `.log`. It exceeds `written_bytes` while bypassed payloads wait for their
+    /// index entries.
     stored_bytes: AtomicU64,
     /// Held while something is written to the files.
     writer: Mutex<()>,
     /// A synchronous write failed. Set while `writer` is held.
     sync_failed: AtomicBool,
-    /// Its files' names are durable for certain.
+    /// Whether the files' directory entries are known to be durable.
     listed: AtomicBool,
     named: AtomicBool,
     found_bytes: AtomicU64,
     /// See [`Self::leave_unchecked`].
     unchecked_rows: AtomicU64,
-    /// Up to here the kernel was asked to bring bytes to the medium.
+    /// The position up to which writeback has been started.
     begun_bytes: AtomicU64,
-    /// The rows when [`Self::start_writeback`] was last called.
+    /// The entry count when [`Self::start_writeback`] was last called.
     begun_rows: AtomicU64,
-    /// Rows that a checkpoint had when the disk was opened.
+    /// The entry count in the checkpoint when the disk was opened.
     inherited_rows: u64,
     inherited_bytes: u64,
     checked: Mutex<Vec<u64>>,
-    /// Of its ledger, once that was read.
+    /// The index's layout, once its header has been read.
     layout: OnceLock<Layout>,
-    /// Rows it will have when it is complete; `u64::MAX` while it grows.
+    /// The entry count once the segment is complete; `u64::MAX` until it is sealed.
     final_rows: AtomicU64,
     dropped: AtomicBool,
     dirty: AtomicBool,
@@ -146,13 +152,13 @@ pub(crate) struct SegmentFile {
     pins: Mutex<Pins>,
 }
 
-/// How a segment came to be.
+/// A segment's identity and initial contents.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Origin {
     pub id: u64,
     pub base_offset: i64,
     pub base_index: u64,
-    /// Rows and bytes that are in its files already.
+    /// The entries and bytes that its files already hold.
     pub rows: u64,
     pub bytes: u64,
 }
@@ -202,12 +208,12 @@ impl SegmentFile {
         })
     }
 
-    /// Rows and bytes that were in the files when the disk was opened.
+    /// The entries and bytes that were in the files when the disk was opened.
     pub fn inherited(&self) -> (u64, u64) {
         (self.inherited_rows, self.inherited_bytes)
     }
 
-    /// When an entry was last written to it, or space behind the last one given back.
+    /// When an entry was last written, or the files were trimmed.
     pub fn modified(&self) -> io::Result<SystemTime> {
         self.fs.modified(&self.ledger_path)
     }
@@ -228,14 +234,15 @@ impl SegmentFile {
         self.dropped.load(Ordering::Acquire)
     }
 
-    /// From now on nothing is written to it, and its files may go.
+    /// From now on nothing is written to the segment, and its files may be removed.
     pub fn drop_files_later(&self) {
         self.dropped.store(true, Ordering::Release);
     }
 
-    /// Nothing is staged for it after `rows`.
+    /// Fixes the segment's final entry count.
     pub fn seal(&self, rows: u64) {
-        // The first seal counts: a later cut takes rows away, but those were staged and will be written.
+        // Only the first seal counts. A later truncation removes entries, but they are staged and
+        // will still be written.
         let _ =
             self.final_rows
                 .compare_exchange(u64::MAX, rows, Ordering::AcqRel, Ordering::Acquire);
@@ -261,7 +268,7 @@ impl SegmentFile {
         self.alone(|| self.write_pinned(copies))
     }
 
-    /// One writer at a time; files that it opens stay open as long.
+    /// Runs `write` as the only writer. Files that it opens stay open until it returns.
     fn alone<T>(&self, write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let _writer = self.writer.lock();
         let outcome = write();
@@ -297,7 +304,8 @@ impl SegmentFile {
         })
     }
 
-    /// What is not in the `.log` yet. Payloads that an earlier run placed have no bytes here.
+    /// Writes the payloads that are not in the `.log` yet. Those that bypassed the WAL in an
+    /// earlier run are empty here.
     fn write_payloads(&self, log: &dyn VfsFile, copies: &[Copy]) -> io::Result<()> {
         let stored = self.stored_bytes.load(Ordering::Relaxed);
         let lacks =
@@ -342,8 +350,8 @@ impl SegmentFile {
     fn make_room(self: &Arc<Self>, log_bytes: u64, rows: u64) -> io::Result<(File, File, bool)> {
         let mut handles = self.handles.lock();
         self.writing.store(true, Ordering::Release);
-        // They count as new until they have a row: an earlier attempt without space may have
-        // created them.
+        // The files count as new until they have an entry, because an earlier attempt without space
+        // may have created them.
         let created = self.written_rows() == 0;
         if !handles.writable {
             if created && let Some(dir) = self.log_path.parent() {
@@ -390,8 +398,8 @@ impl SegmentFile {
         }
     }
 
-    /// Gives back the space behind the last entry of a complete segment: no map reaches behind it,
-    /// see [`Self::map`]. True if there is something to sync that was not before.
+    /// Releases the space reserved after the last entry of a complete segment. No map reaches that
+    /// far; see [`Self::map`]. Returns true if this made the segment dirty.
     pub fn trim(self: &Arc<Self>) -> io::Result<bool> {
         if !self.is_complete() || self.is_dropped() {
             return Ok(false);
@@ -445,11 +453,12 @@ impl SegmentFile {
         self.dirty.swap(false, Ordering::AcqRel);
     }
 
-    /// Makes what was written durable, unless it [needs a sync of the file system](Self::needs_file_system_sync). An error
-    /// is final: see the head of `checkpoint`.
+    /// Makes the written bytes durable, unless that [needs a sync of the file
+    /// system](Self::needs_file_system_sync). An error is final; see the `checkpoint` module.
     pub fn sync(&self) -> io::Result<()> {
         let (log, ledger) = {
-            // Files without the mark may be closed: it goes only with the files in hand.
+            // Clean files may be closed, so the dirty flag is cleared under the same lock that
+            // takes their handles.
             let handles = self.handles.lock();
             if self.is_dropped()
                 || handles.was_closed_dirty
@@ -495,7 +504,7 @@ impl SegmentFile {
     /// Closes the files and maps, unless a writeback error could then go unseen.
     pub fn close_idle(&self) -> bool {
         let mut handles = self.handles.lock();
-        // In this order: a write that ends in between has left the other mark.
+        // The order matters: a write that ends between the two checks has set the dirty flag.
         if self.writing.load(Ordering::Acquire)
             || (self.is_dirty() && !self.open_files.closes_dirty)
         {
@@ -562,7 +571,7 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Says what is wrong if the files are shorter than what is known to be in them.
+    /// Reports corruption if the files are shorter than their known contents.
     pub fn check_lengths(&self, rows: u64, bytes: u64) -> Result<(), ReadError> {
         for (path, want) in [(&self.log_path, bytes), (&self.ledger_path, row_at(rows))] {
             let len = match self.fs.file_len(path) {
@@ -580,7 +589,7 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// The `.idx` up to a row, which must be written.
+    /// Maps the `.idx` up to this many entries, which must be written.
     pub fn ledger_map(self: &Arc<Self>, rows: u64) -> Result<Mapped, ReadError> {
         let want = row_at(rows);
         let written = row_at(self.written_rows());
@@ -589,7 +598,7 @@ impl SegmentFile {
         })
     }
 
-    /// Its rows up to `rows`, which must be written.
+    /// The index of the first `entry_count` entries, which must be written.
     pub fn ledger(self: &Arc<Self>, rows: u64) -> Result<Ledger, ReadError> {
         let map = self.ledger_map(rows)?;
         let layout = match self.layout.get() {
@@ -684,12 +693,13 @@ impl SegmentFile {
     }
 }
 
-/// The number in a segment file's name.
+/// The segment id in a file's name.
 pub(crate) fn number_in(name: &str) -> Option<u64> {
     u64::from_str_radix(name.split('.').nth(1)?, 16).ok()
 }
 
-/// What is worth beginning. The last block still grows, and would be written twice.
+/// The range whose writeback is worth starting. The last block still grows, and would be written
+/// twice.
 fn to_begin(begun: u64, written: u64) -> Option<Range<u64>> {
     let whole = written - written % BLOCK_BYTES as u64;
     (whole >= begun + BEGIN_SYNC_BYTES).then_some(begun..whole)
@@ -715,11 +725,12 @@ fn grow(file: &dyn VfsFile, allocated: &mut u64, need: u64, steps: &Range<u64>) 
 fn reserve(file: &dyn VfsFile, allocated: &mut u64, to: u64) -> io::Result<()> {
     // The file's length stays that of its content: other tools may read it at any time.
     match file.reserve(to) {
-        // Then a full disk is met by the write itself, which waits for space as well.
+        // Without reservations, the write itself detects a full disk, and also waits for space.
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
         Err(error) => {
             if is_shortage(&error) {
-                // Some file systems keep what they got, and others find nothing.
+                // Some file systems keep a partial allocation, which would leave no space for other
+                // files.
                 *allocated = file.len()?;
                 file.set_len(*allocated)?;
             }

@@ -11,7 +11,7 @@ pub(crate) struct StagedOperation<L> {
     pub operation: Operation,
     /// The segment an entry goes to afterwards.
     pub segment: Option<Arc<SegmentFile>>,
-    /// Segments whose files go when the operation is durable.
+    /// Segments whose files are removed when the operation is durable.
     pub dropped: Vec<Arc<SegmentFile>>,
     pub done: Option<Done>,
     /// Set within an append, and within an extent, of which only the last entry carries the partial block.

@@ -59,9 +59,9 @@ pub struct DiskStats {
     /// What reached the write-ahead log, padding included.
     pub wal_bytes: u64,
     pub wal_used_bytes: u64,
-    /// What was copied to segments, or placed there before.
+    /// The bytes that were copied to segments, including those that bypassed the WAL.
     pub copied_bytes: u64,
-    /// What went straight to segments, and not through the write-ahead log.
+    /// The bytes that bypassed the WAL.
     pub placed_bytes: u64,
     pub checkpoints: u64,
     pub checkpoint_bytes: u64,

@@ -2,10 +2,11 @@
 //!
 //! Freeing blocks delays every flush on the device, with online discard by about a millisecond for each MiB.
 //!
-//! Promise: only the files that a log had when it was deleted are removed. A log created since with
-//! the same key uses a folder of the same name: the segments' numbers tell their files apart.
-//! Invariant: while files move, nobody makes new ones (see `Engine::making`; the copier, which does both, takes turns).
-//! Not here: what a restart makes of deletions that it finds in the write-ahead log (see `recovery`).
+//! Only the files that a log had when it was deleted are removed. A later log with the same key
+//! uses the same directory name, and segment ids tell their files apart.
+//!
+//! No files are created while files move to the trash: see `Engine::file_creation`. The copier does
+//! both, but one after the other. `recovery` repeats the deletions that it finds in the WAL.
 
 use crate::LogKey;
 use crate::engine::Engine;
@@ -16,14 +17,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tracing::warn;
 
-/// A larger file is truncated by so much at a time.
+/// A larger file is truncated by this much at a time.
 const STEP_BYTES: u64 = 4 << 20;
 
 /// A round frees one step, or this part of the trash if that is more. Time alone would not limit a file system with a
 /// journal, which discards later.
 const ROUND_DIVISOR: u64 = 256;
 
-/// So many rounds in a row wait for a file to be closed. If it is removed before, its last reader frees all of it.
+/// How many consecutive rounds wait for a file to be closed. If it is removed while open, its last
+/// reader frees all of it at once.
 const BUSY_ROUNDS_MAX: u32 = 50;
 
 /// The free space that neither the reserve nor the next WAL file needs.
@@ -33,7 +35,7 @@ fn spare_bytes(engine: &Engine) -> u64 {
         .saturating_sub(engine.options.wal_file_bytes)
 }
 
-/// Counts what an earlier run has left.
+/// Measures the trash that an earlier run has left.
 pub(crate) fn measure(engine: &Engine) {
     let list = |dir: PathBuf| {
         let names = engine.fs.read_dir(&dir).unwrap_or_default();
@@ -66,7 +68,8 @@ pub(crate) fn take_file(engine: &Engine, path: &Path) -> io::Result<()> {
     engine.fs.remove_file(path)
 }
 
-/// Moves the files of a log with numbers below `before`, about `bytes` in all: with their folder, unless there are others in it.
+/// Moves a log's files with segment ids below `before` to the trash, about `bytes` in all. Their
+/// directory moves too, unless it holds newer files.
 ///
 /// # Errors
 /// Some of them may have moved: it can be tried again.
@@ -87,8 +90,8 @@ pub(crate) fn take(engine: &Engine, key: LogKey, before: u64, bytes: u64) -> io:
     if newer.is_empty() && engine.fs.rename(&from, &to).is_ok() {
         return Ok(());
     }
-    // A full disk may have no room for one more folder, and the keeper may remove it meanwhile.
-    // Then each file is deleted at once.
+    // A full disk may have no space for another directory, and the maintenance thread may remove it
+    // meanwhile. Each file is then deleted at once.
     let moves = engine.fs.create_dir_all(&to).is_ok();
     old.iter().try_for_each(|name| {
         let path = from.join(name);

@@ -5,7 +5,7 @@ use std::fmt;
 use std::io;
 use std::str::FromStr;
 
-/// Which log: a topic's id and a partition's number. Directories are named by it.
+/// Identifies a log by topic id and partition. It is also the name of the log's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogKey {
     pub topic: [u8; 16],
@@ -19,7 +19,7 @@ impl fmt::Display for LogKey {
     }
 }
 
-/// A folder's name is not that of a log.
+/// A directory name that is not a [`LogKey`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a log is named by 32 hexadecimal digits, a dash and a partition, such as 0102030405060708090a0b0c0d0e0f10-0"
@@ -46,7 +46,7 @@ impl FromStr for LogKey {
     }
 }
 
-/// Where an entry stands in its log's history.
+/// An entry's Raft term and index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryId {
     pub term: u64,
@@ -78,13 +78,14 @@ pub struct Entry {
     pub body: Bytes,
 }
 
-/// Called once, in order per log, from the committer's thread: keep it short.
+/// Reports that an operation is durable or has failed. Called once, in order per log, on the
+/// committer's thread, so it must be quick.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send + 'static>;
 
-/// Where the next piece begins.
+/// The position of a chunk in a transfer of segment files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Want {
-    /// Its number in the offer.
+    /// The segment's position in the manifest.
     pub segment: u32,
     pub part: Part,
     pub position: u64,
@@ -97,5 +98,5 @@ pub enum Part {
     Log,
 }
 
-/// What the disk writes at once without reading first.
+/// The unit that a disk writes without reading first.
 pub(crate) const BLOCK_BYTES: usize = 4096;

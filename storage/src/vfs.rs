@@ -1,8 +1,8 @@
-//! The file system as storage needs it: real, and one that loses power.
+//! The file system interface of storage, with a real implementation and a simulated one that can
+//! lose power.
 //!
-//! Promise: nothing in this crate reaches a disk but through these traits, so a simulated disk sees
-//! every write and every sync.
-//! Not here: what the bytes mean.
+//! All disk access in this crate goes through these traits, so a simulated disk sees every write
+//! and every sync.
 
 mod real;
 mod sim;
@@ -21,8 +21,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// True if something ran short before anything was done, free space or file descriptors: it may be tried
-/// again, and the disk has not failed. Never true of a sync or of a write under way that the kernel took.
+/// Whether free space or file descriptors ran out before anything was done. The operation can then
+/// be retried, and the disk has not failed. Never true for a sync, or for a write that the kernel
+/// had already accepted.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
     /// `ENFILE` and `EMFILE`: too many open files in the system, in the process.
@@ -41,12 +42,12 @@ pub struct Open {
     pub create: bool,
     pub create_new: bool,
     pub truncate: bool,
-    /// Past the page cache, durable when the write returns (`O_DIRECT|O_DSYNC`). Where the file system
-    /// refuses it, opening fails with `EINVAL`.
+    /// Bypasses the page cache, and makes each write durable when it returns (`O_DIRECT|O_DSYNC`).
+    /// Opening fails with `EINVAL` if the file system does not support it.
     pub direct: bool,
 }
 
-/// What one directory tree may ask of its file system.
+/// The file system operations that a data directory needs.
 pub trait Vfs: Send + Sync + Debug {
     /// # Errors
     /// As `open(2)`.
@@ -65,10 +66,11 @@ pub trait Vfs: Send + Sync + Debug {
     /// # Errors
     /// As `unlink(2)`.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Truncates a file that is about to be removed, if it is certain that nobody else can see that.
+    /// Truncates a file that is about to be removed, if no other reader can observe that.
     ///
     /// # Errors
-    /// `WouldBlock` while the file is open or mapped. Another error if it has a second name, or if nothing is certain.
+    /// `WouldBlock` while the file is open or mapped. Another error if it has a second link, or if
+    /// exclusive access cannot be established.
     fn truncate_unshared(&self, _path: &Path, _len: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -132,7 +134,7 @@ pub trait VfsFile: Send + Sync + Debug {
     /// # Errors
     /// As `pread(2)`.
     fn read_at(&self, buf: &mut [u8], pos: u64) -> io::Result<usize>;
-    /// Writes all pieces one behind the other.
+    /// Writes the buffers consecutively.
     ///
     /// # Errors
     /// As `pwritev(2)`; some of it may have been written.
@@ -142,7 +144,7 @@ pub trait VfsFile: Send + Sync + Debug {
     /// # Errors
     /// As `pwrite(2)`.
     fn write_aligned_at(&self, buf: &[u8], pos: u64) -> io::Result<()>;
-    /// Writes all pieces one behind the other, durable on return, whatever else of the file is not synced.
+    /// Writes the buffers consecutively and durably, without syncing the rest of the file.
     ///
     /// # Errors
     /// As `pwritev2(2)` with `RWF_DSYNC`. `Unsupported`, and `StorageFull`, before anything is written; any other error is
@@ -150,28 +152,31 @@ pub trait VfsFile: Send + Sync + Debug {
     fn write_synced_at(&self, _bufs: &[IoSlice<'_>], _pos: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Begins to bring written bytes to the medium and waits for nothing: a later `sync_data` has less to do. Makes
-    /// nothing durable.
+    /// Starts the writeback of a range without waiting, so that a later `sync_data` has less to do.
+    /// Makes nothing durable.
     ///
     /// # Errors
-    /// As `sync_data`, and as final.
+    /// As `sync_data`. An error is equally final.
     fn begin_sync(&self, _range: Range<u64>) -> io::Result<()> {
         Ok(())
     }
     /// Advises that a range will not be read soon, so that its clean pages can leave the page cache.
     fn evict(&self, _range: Range<u64>) {}
     /// # Errors
-    /// As `fdatasync(2)`. An error is final: see the crate's promise.
+    /// As `fdatasync(2)`. An error is final, because a retry could succeed although the data is
+    /// lost.
     fn sync_data(&self) -> io::Result<()>;
     /// Reserves space up to `len` and makes the file that long.
     ///
     /// # Errors
     /// As `fallocate(2)`; `StorageFull` above all.
     fn allocate(&self, len: u64) -> io::Result<()>;
-    /// Reserves space up to `len` and leaves the file as long as it is; `set_len` gives back what is behind.
+    /// Reserves space up to `len` without changing the file's length. `set_len` releases what is
+    /// reserved beyond the end.
     ///
     /// # Errors
-    /// As `fallocate(2)`; `StorageFull` above all. `Unsupported` where writes find their space themselves.
+    /// As `fallocate(2)`, usually `StorageFull`. `Unsupported` if the file system cannot reserve
+    /// space.
     fn reserve(&self, len: u64) -> io::Result<()>;
     /// # Errors
     /// As `fstat(2)`.

@@ -1,12 +1,12 @@
-//! The files of the shared write-ahead log: numbered, written in order, recycled. All have one
-//! size, except a file that was made longer for one large group: it ends with that group, and is
-//! removed when it is no longer needed.
+//! The files of the shared WAL, which are numbered, written in order and recycled. `wal::group`
+//! defines their contents.
 //!
-//! Promise: what `Wal::write` was given is durable when it returns `Ok`. An error is final: the
-//! same bytes are never written twice, because a disk that failed once may say success the next time.
-//! Invariant: a file's number is never used again; one group is in flight at a time; a group lies in
-//! one file.
-//! Not here: what groups say (see `wal::group`), who waits for them (see `commit`).
+//! All files have the same size, except one that was lengthened for a single large group. That one
+//! ends with its group, and is removed instead of recycled. A file number is never reused, a group
+//! never spans files, and one group is in flight at a time.
+//!
+//! The bytes given to `Wal::write` are durable when it returns `Ok`. A failed write is never
+//! retried, because a disk that failed once may falsely report success the next time.
 
 pub(crate) mod active;
 pub(crate) mod group;
@@ -31,7 +31,7 @@ const HEADER_CRC_AT: usize = 60;
 /// New files are zeroed, and old groups written again, in pieces of this size.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Where the next group goes: a checkpoint says from where to replay.
+/// The position of the next group. A checkpoint stores the one at which replay begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Position {
     pub sequence: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Position {
     pub at: u64,
 }
 
-/// A buffer for direct writes that grows as it must.
+/// A growable buffer for direct writes.
 #[derive(Debug, Default)]
 pub(crate) struct Aligned(Option<AlignedBuf>);
 
@@ -72,11 +72,11 @@ pub(crate) fn encode_header(out: &mut [u8], disk: u128, number: u64, file_bytes:
     out[HEADER_CRC_AT..HEADER_CRC_AT + 4].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// What a file's first bytes say of it.
+/// The header of a WAL file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WalHead {
     pub number: u64,
-    /// How long the file was made before anything was written to it.
+    /// The length that the file was given before its first group.
     pub file_bytes: u64,
 }
 
@@ -154,7 +154,7 @@ impl WalFolder {
         }
     }
 
-    /// Writes what was read back from a file once more to where it lies; durable on return.
+    /// Durably writes bytes that were read from a file back to the same position.
     pub fn write_again(&self, number: u64, at: u64, bytes: &[u8]) -> io::Result<()> {
         let (file, direct) = self.open(&self.path(number), false)?;
         let wal_file = WalFile {
@@ -172,8 +172,8 @@ impl WalFolder {
         Ok(())
     }
 
-    /// Makes a file of this number: a spare one if there is one, else a new one. Its unwritten blocks are zeroed while
-    /// `zero` admits it. An error leaves the spare, and nothing else.
+    /// Prepares the file with this number, from `spare` if there is one. Its unwritten blocks are
+    /// zeroed while `zero` admits it. After an error, at most the spare remains.
     fn prepare(
         &self,
         number: u64,
@@ -182,7 +182,7 @@ impl WalFolder {
     ) -> io::Result<WalFile> {
         let path = self.path(number);
         let recycled = match spare.map(|spare| self.fs.rename(&spare.path, &path)) {
-            // It is not there any more: a new one does as well.
+            // If the spare is missing, a new file is created.
             Some(Err(e)) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             Some(Ok(())) => true,
             _ => false,
@@ -192,8 +192,8 @@ impl WalFolder {
         prepared.inspect_err(|_| self.take_back(&path, spare.map(|spare| &*spare.path)))
     }
 
-    /// Undoes the beginning of a file. Only a whole one is worth its space: of one that found too little, file systems
-    /// keep what they got.
+    /// Undoes a failed preparation. Only a full-length spare is kept, because a partly allocated
+    /// file would hold space without being usable.
     fn take_back(&self, path: &Path, spare: Option<&Path>) {
         let whole = || {
             let len = self.fs.file_len(path);
@@ -235,7 +235,7 @@ impl WalFolder {
         Ok(wal_file)
     }
 
-    /// Writes the head of a file that is this long.
+    /// Writes and syncs the header of a file of this length.
     fn begin(&self, file: &WalFile, file_bytes: u64) -> io::Result<()> {
         let mut block = Aligned::default();
         let header = block.get(BLOCK_BYTES);
@@ -244,7 +244,7 @@ impl WalFolder {
         file.file.sync_data()
     }
 
-    /// Makes a file longer in which no group is yet.
+    /// Lengthens a file that has no group yet.
     fn lengthen(&self, file: &WalFile, file_bytes: u64) -> io::Result<()> {
         if let Err(error) = file.file.allocate(file_bytes) {
             // Some of the space may have been allocated.

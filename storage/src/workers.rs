@@ -28,7 +28,7 @@ impl Workers {
         }
     }
 
-    /// One group and one round of copies. Says whether there was anything to do and it could be done.
+    /// Commits one group and runs one round of copies. Returns whether either made progress.
     pub fn pump_once(&self) -> bool {
         let committed = self.committer.lock().step(&self.engine);
         let copied = self.copier.lock().step(&self.engine);
@@ -50,7 +50,7 @@ impl Workers {
         op.get().copied().ok_or(Gone::Closed)
     }
 
-    /// Waits until the copier has reached a mark in its queue.
+    /// Waits until the copier has reached a barrier in its queue.
     pub fn wait_copied(&self, mark: &AtomicBool) -> Result<(), Gone> {
         let engine = &self.engine;
         let is_reached = || mark.load(Ordering::Acquire);

@@ -1,9 +1,7 @@
-//! A group's records as the bytes of `__consumer_offsets`, in Kafka's own format, so that tools
-//! made for Kafka read them.
+//! Converts a group's records to and from Kafka's format of `__consumer_offsets`, so that Kafka's
+//! tools can read them. The byte layouts are in `logd_proto`.
 //!
-//! Invariant: what is decoded owns its memory; a group must not pin the file it was read from.
-//!
-//! Not here: the byte layouts themselves (the protocol crate has them).
+//! Decoded records own their memory, because a group must not pin the file that it was read from.
 
 use bytes::Bytes;
 use logd_proto::consumer_group_records::ConsumerRecord;
@@ -50,8 +48,8 @@ fn encode_record(group: &Name, record: &Record, offsets: &mut OffsetRecordEncode
     }
 }
 
-/// What one record of the topic says, and of which group; `None` for kinds of records that are not
-/// used here.
+/// Decodes a record and the id of its group. Returns `None` for record types that are not used
+/// here.
 pub(super) fn decode(
     key: Bytes,
     value: Option<Bytes>,

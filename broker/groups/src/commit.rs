@@ -13,10 +13,10 @@ use crate::offsets::{Change as OffsetChange, InUse, Offsets, Place};
 use crate::outbox::Outbox;
 use crate::record::{CommittedOffset, Record, TopicId};
 
-/// Offsets are forgotten in batches of about this size. A group may have more of them than fit into one.
+/// Offsets are deleted in batches of about this size. A group may need several batches.
 const TOMBSTONES_BYTES: usize = 256 << 10;
 
-/// More than a topic's name, and what is around names in a record.
+/// An upper bound for a tombstone's topic name and record overhead.
 const TOMBSTONE_BYTES: usize = 300;
 
 /// Why offsets are deleted.
@@ -177,7 +177,8 @@ impl OffsetManager {
     }
 }
 
-/// Which of the offsets are acceptable, and what they change. Those at the positions `of_deleted_topics` are not.
+/// Validates each offset, and collects the accepted ones. Those at the positions
+/// `of_deleted_topics` are refused.
 pub(super) fn validate_offsets(
     now: Millis,
     limits: &Limits,

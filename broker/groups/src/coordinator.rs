@@ -1,8 +1,7 @@
-//! The way in: which task owns a group, and how a request gets there.
+//! The entry point of the group coordinator: routes each request to the task that owns its group.
+//! `logd-coordinator` runs those tasks.
 //!
-//! Promise: requests submitted one after the other reach their group in that order.
-//!
-//! Not here: the tasks themselves (`coordinators`), which broker a group belongs to (the metadata says).
+//! Requests that are submitted one after the other reach their group in that order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,7 +33,8 @@ const SPEC: ServiceSpec = ServiceSpec {
     topic_config: &[],
 };
 
-/// How often groups are counted for metrics: their owners are tasks, which a scrape must not wait for.
+/// How often groups are counted for the metrics. A scrape must not wait for the tasks that own
+/// them.
 const COUNT_EVERY: Duration = Duration::from_secs(10);
 
 /// The groups that this broker coordinates.
@@ -84,7 +84,7 @@ impl Coordinator {
         self.service.partition_of(group)
     }
 
-    /// A member id for somebody who has none.
+    /// Generates an id for a new member.
     pub fn fresh_member_id(&self, prefix: &str) -> Name {
         format!("{prefix}-{}", (self.settings.random_id)()).into()
     }
@@ -92,7 +92,8 @@ impl Coordinator {
     /// Queues an event for a group. Events that are submitted after this returns arrive after it.
     ///
     /// # Errors
-    /// [`Refusal::NotCoordinator`] and [`Refusal::NotAvailable`], when nobody here could take it.
+    /// [`GroupError::NotCoordinator`] or [`GroupError::NotAvailable`], if this broker cannot accept
+    /// the event.
     pub async fn submit<T: Send + 'static>(
         &self,
         group: &str,
@@ -111,7 +112,7 @@ impl Coordinator {
         Ok(self.service.submit(group, message).await?.wait().await?)
     }
 
-    /// Queues offsets for a group that count when a producer's transaction is committed.
+    /// Queues offsets that take effect when the producer's transaction commits.
     ///
     /// # Errors
     /// As [`Coordinator::submit`].
@@ -120,11 +121,11 @@ impl Coordinator {
         Ok(Answer(self.service.submit(group, message).await?))
     }
 
-    /// Ends a producer's transaction in the groups of a partition. Returns when that is committed. `epoch`: of the leader that is
-    /// meant.
+    /// Writes a transaction marker to a partition of `__consumer_offsets`, and returns when it is
+    /// committed. `epoch`, if given, must be the partition's leader epoch.
     ///
     /// # Errors
-    /// If this broker does not coordinate them, or the log did not take it.
+    /// If this broker does not coordinate the partition, or the write failed.
     pub async fn end_transaction(
         &self,
         partition: i32,
@@ -148,7 +149,7 @@ impl Coordinator {
         Ok(listed.into_values().flatten().collect())
     }
 
-    /// What the groups of all partitions that this broker leads have committed, up to so many offsets.
+    /// Up to `at_most` committed offsets of the groups that this broker coordinates.
     ///
     /// # Errors
     /// As [`Coordinator::list`].
@@ -165,7 +166,7 @@ impl Coordinator {
         Ok(all)
     }
 
-    /// Forgets the offsets of deleted topics.
+    /// Deletes the offsets of deleted topics.
     pub async fn topics_deleted(&self, topics: BTreeSet<TopicId>) {
         for partition in self.service.led_partitions() {
             let deleted = |_| Message::TopicsDeleted(topics.clone());
@@ -181,7 +182,7 @@ impl Coordinator {
         }
     }
 
-    /// Keeps the gauges of groups and members true to within ten seconds, until it is dropped.
+    /// Refreshes the gauges of groups and members every ten seconds, until the future is dropped.
     /// `share_groups` returns the number of members of each share group, or `None` while they load.
     pub async fn keep_counted<F: Future<Output = Option<Vec<usize>>>>(
         self: Arc<Self>,
@@ -190,7 +191,7 @@ impl Coordinator {
         let mut share = Vec::new();
         loop {
             tokio::time::sleep(COUNT_EVERY).await;
-            // While groups are loaded, the last count stands.
+            // While groups are loading, the previous count stays.
             share = share_groups().await.unwrap_or(share);
             if let Ok(counted) = self.service.query_all(Message::Count).await {
                 let empty = share.iter().filter(|members| **members == 0).count();
@@ -227,12 +228,12 @@ impl From<CoordinatorError> for Refusal {
     }
 }
 
-/// An answer to come.
+/// The reply to a submitted event.
 #[derive(Debug)]
 pub struct Answer<T>(PendingResponse<T>);
 
 impl<T> Answer<T> {
-    /// Waits for it.
+    /// Waits for the reply.
     ///
     /// # Errors
     /// If the group is loading, or this broker is not, or no longer, its coordinator.

@@ -1,9 +1,8 @@
-//! The words a group understands: what may happen to it, what it answers, what it wants done.
+//! The inputs and outputs of a group's state machine: events, replies and effects. `logd-kafka`
+//! translates them to Kafka's messages and error codes.
 //!
-//! Invariant: a [`Ticket`] is consumed by its answer, so no request is answered twice; one that is
-//! dropped tells the waiting side that this coordinator is gone.
-//!
-//! Not here: Kafka's messages and error codes (the API room translates), and any clock or I/O.
+//! Replying consumes the [`Ticket`], so no request is answered twice. A dropped ticket tells the
+//! requester that this coordinator is gone.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +20,7 @@ pub use logd_coordinator::{Millis, Producer, WriteError};
 /// Identifies one [`Effect::Persist`] until its outcome comes back.
 pub type Token = u64;
 
-/// Why a group said no.
+/// Why a request to a group failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// A group id that is empty where one is needed.
@@ -33,7 +32,7 @@ pub enum Refusal {
     /// Not a member of this group, or no longer.
     #[error("the member id is not known to the group")]
     UnknownMember,
-    /// Of an older (or invented) generation.
+    /// The request names a generation other than the current one.
     #[error("the generation is not the current one")]
     IllegalGeneration,
     /// The member should rejoin.
@@ -66,7 +65,7 @@ pub enum Refusal {
     /// Deleting offsets of a topic that the group consumes.
     #[error("the group is subscribed to the topic")]
     Subscribed,
-    /// The record could not be written; nothing changed; trying again may help.
+    /// The record could not be written and nothing changed. A retry may succeed.
     #[error("the group's log did not take the record")]
     NotAvailable,
     /// Another broker coordinates this group.
@@ -75,7 +74,7 @@ pub enum Refusal {
     /// The group's log is still being read.
     #[error("the group's log is being loaded")]
     Loading,
-    /// The transaction that offsets are committed in is over.
+    /// The transaction of a transactional offset commit has already ended.
     #[error("the transaction is over")]
     TransactionOver,
     #[error("the member epoch is not the current one; give up all partitions and rejoin")]
@@ -98,29 +97,29 @@ pub enum Refusal {
     InvalidRequest(&'static str),
 }
 
-/// A way to answer one request, once.
+/// The handle for replying to one request.
 #[derive(Debug)]
 pub struct Ticket<T>(pub(super) oneshot::Sender<T>);
 
 impl<T: Send + 'static> Ticket<T> {
-    /// A ticket, and where its answer will arrive.
+    /// Creates a ticket, and the receiver of its reply.
     pub fn new() -> (Ticket<T>, oneshot::Receiver<T>) {
         let (sender, receiver) = oneshot::channel();
         (Ticket(sender), receiver)
     }
 
-    /// Uses the ticket up. The answer leaves when the reply is sent.
+    /// Consumes the ticket. The response is delivered by [`Reply::send`].
     pub fn accept(self, answer: T) -> Reply {
-        // A requester that went away no longer cares; there is nobody left to tell.
+        // The requester may have stopped waiting.
         Reply(Box::new(move || drop(self.0.send(answer))))
     }
 }
 
-/// An answer on its way out.
+/// A response that is ready to be sent.
 pub struct Reply(Box<dyn FnOnce() + Send>);
 
 impl Reply {
-    /// Delivers it.
+    /// Delivers the response.
     pub fn send(self) {
         (self.0)();
     }
@@ -132,7 +131,7 @@ impl std::fmt::Debug for Reply {
     }
 }
 
-/// One assignment strategy a member offers, with what it wants its leader to know.
+/// An assignment strategy that a member supports, with its metadata for the group's leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
     /// The strategy's name, such as `range`.
@@ -141,47 +140,47 @@ pub struct Protocol {
     pub metadata: Bytes,
 }
 
-/// A wish to take part in the next generation.
+/// A JoinGroup request.
 #[derive(Clone, Debug)]
 pub struct Join {
     /// Empty for a member that has none yet.
     pub member_id: Name,
-    /// The id to give out if one is needed. It carries randomness, so it comes from outside.
+    /// The id to issue if one is needed. It is random, so the caller supplies it.
     pub fresh_member_id: Name,
     /// Set for a static member.
     pub instance_id: Option<Name>,
-    /// The client's own name for itself.
+    /// The client's `client.id`.
     pub client_id: Name,
-    /// Where it connects from.
+    /// The host that the client connects from.
     pub client_host: Name,
-    /// How long it may stay silent.
+    /// How long the member may go without a heartbeat.
     pub session_timeout: Millis,
-    /// How long a rebalance waits for it.
+    /// How long a rebalance waits for the member.
     pub rebalance_timeout: Millis,
     /// Such as `consumer` or `connect`.
     pub protocol_type: Name,
     /// In the member's order of preference.
     pub protocols: Vec<Protocol>,
-    /// The client can repeat a join with the id it is told (version 4 and later).
+    /// The client can repeat a join with the member id from the response (version 4 and later).
     pub takes_member_id: bool,
     /// The client understands that a leader may keep its assignment (version 9 and later).
     pub takes_skip: bool,
-    /// Why, in the client's words; for the log line.
+    /// The client's reason for joining, which is logged.
     pub reason: Option<Name>,
 }
 
-/// One row of the list that a leader gets.
+/// An entry of the member list that the group's leader gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
     /// The member.
     pub member_id: Name,
     /// Its instance id, if it is static.
     pub instance_id: Option<Name>,
-    /// What it sent for the chosen protocol.
+    /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
-/// A seat in a generation.
+/// A successful JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     /// The generation joined.
@@ -190,20 +189,20 @@ pub struct Joined {
     pub protocol_type: Name,
     /// The chosen protocol.
     pub protocol: Name,
-    /// Who computes the assignment.
+    /// The member that computes the assignment.
     pub leader: Name,
     /// The member's own id.
     pub member_id: Name,
     /// All members, for the leader only.
     pub members: Vec<JoinedMember>,
-    /// A leader that need not assign anew.
+    /// Tells the leader not to compute a new assignment.
     pub skip_assignment: bool,
 }
 
-/// The answer to [`Join`].
+/// The response to a [`ClassicJoinRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinReply {
-    /// The member has a seat.
+    /// The member has joined the generation.
     Joined(Joined),
     /// Join again with this id.
     MemberIdRequired(Name),
@@ -211,24 +210,24 @@ pub enum JoinReply {
     Refused(Refusal),
 }
 
-/// Asks for an assignment; a leader brings everybody's.
+/// A SyncGroup request. The leader's carries the assignments of all members.
 #[derive(Clone, Debug)]
 pub struct Sync {
-    /// Who asks.
+    /// The sender.
     pub member_id: Name,
     /// The generation it joined.
     pub generation: i32,
     /// Set for a static member.
     pub instance_id: Option<Name>,
-    /// What the member believes; absent in old versions.
+    /// The protocol type that the member expects. Absent in old versions.
     pub protocol_type: Option<Name>,
-    /// What the member believes; absent in old versions.
+    /// The protocol that the member expects. Absent in old versions.
     pub protocol: Option<Name>,
     /// From the leader: member id and assignment.
     pub assignments: Vec<(Name, Bytes)>,
 }
 
-/// A member's share.
+/// A successful SyncGroup response, with the member's assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
     /// The group's protocol type.
@@ -239,44 +238,44 @@ pub struct Synced {
     pub assignment: Bytes,
 }
 
-/// The answer to [`Sync`].
+/// The response to a [`ClassicSyncRequest`].
 pub type SyncReply = Result<Synced, Refusal>;
 
-/// A sign of life.
+/// A Heartbeat request of the classic protocol.
 #[derive(Clone, Debug)]
 pub struct Heartbeat {
-    /// Who.
+    /// The sender.
     pub member_id: Name,
-    /// In which generation it believes to be.
+    /// The generation that the member has joined.
     pub generation: i32,
     /// Set for a static member.
     pub instance_id: Option<Name>,
 }
 
-/// One member that leaves, by id, by instance, or both.
+/// A member in a LeaveGroup request, named by member id, instance id or both.
 #[derive(Clone, Debug)]
 pub struct Leaving {
     /// Empty if only the instance is named (an administrator removes a static member).
     pub member_id: Name,
     /// Set for a static member.
     pub instance_id: Option<Name>,
-    /// Why, in the client's words.
+    /// The client's reason for leaving.
     pub reason: Option<Name>,
 }
 
-/// What became of one thing named in a request.
+/// The result of an operation that returns no value, such as for one item of a request.
 pub type Verdict = Result<(), Refusal>;
 
-/// One verdict per thing named in a request, in order, or one for the whole of it.
+/// One result for each item of a request, in order, or one error for the whole request.
 pub type Verdicts = Result<Vec<Verdict>, Refusal>;
 
-/// An answer that waits for a record to be applied.
+/// A reply that waits for a record to be committed.
 pub(super) type Parked = (Ticket<Verdicts>, Vec<Verdict>);
 
-/// The answer to a leave: one verdict per member.
+/// The response to LeaveGroup, with one result per member.
 pub type LeaveReply = Verdicts;
 
-/// One offset to remember.
+/// One offset of a commit.
 #[derive(Clone, Debug)]
 pub struct OffsetToCommit {
     /// The topic's name.
@@ -289,11 +288,11 @@ pub struct OffsetToCommit {
     pub offset: i64,
     /// The epoch of the last record read, or -1.
     pub leader_epoch: i32,
-    /// The client's own note.
+    /// The client's metadata for the offset.
     pub metadata: Name,
 }
 
-/// Offsets to remember together.
+/// An OffsetCommit or TxnOffsetCommit request.
 #[derive(Clone, Debug)]
 pub struct Commit {
     /// Empty for a client that manages its assignment itself.
@@ -306,51 +305,51 @@ pub struct Commit {
     pub supports_member_epoch: bool,
     /// Old clients may ask for a retention of their own.
     pub retention: Option<Millis>,
-    /// What to remember.
+    /// The offsets to commit.
     pub offsets: Vec<OffsetToCommit>,
 }
 
-/// The answer to [`Commit`]: one verdict per offset.
+/// The response to a [`CommitRequest`], with one result per offset.
 pub type CommitReply = Verdicts;
 
-/// Topics and their partitions, or everything the group has.
+/// The partitions that an OffsetFetch request asks for.
 #[derive(Clone, Debug)]
 pub enum Wanted {
     /// All committed offsets.
     All,
-    /// These, in this order.
+    /// These partitions, in this order.
     These(Vec<(Name, i32)>),
 }
 
-/// One row of an offset fetch; `None` where nothing is committed.
+/// A topic, a partition and its committed offset, if it has one.
 pub type FetchedOffset = (Name, i32, Option<CommittedOffset>);
 
-/// The answer to an offset fetch.
+/// The response to OffsetFetch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fetched {
     pub offsets: Vec<FetchedOffset>,
-    /// Partitions for which an open transaction has offsets: they may change any moment.
+    /// Partitions whose offsets may still change, because an open transaction has offsets for them.
     pub unstable: BTreeSet<(Name, i32)>,
 }
 
-/// What an operator sees of one member.
+/// A member in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberDescription {
     /// The member.
     pub member_id: Name,
     /// Its instance id, if it is static.
     pub instance_id: Option<Name>,
-    /// The client's own name for itself.
+    /// The client's `client.id`.
     pub client_id: Name,
-    /// Where it connects from.
+    /// The host that the client connects from.
     pub client_host: Name,
     /// Its subscription; empty unless the group is stable.
     pub metadata: Bytes,
-    /// Its share; empty unless the group is stable.
+    /// Its assignment; empty unless the group is stable.
     pub assignment: Bytes,
 }
 
-/// What an operator sees of a group.
+/// A classic group in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     /// One of Kafka's state names.
@@ -391,20 +390,20 @@ pub enum Event {
     ConsumerDescribe(Ticket<Result<ConsumerDescription, Refusal>>),
     /// A target assignment was computed in the background.
     Assigned(AssignmentResult),
-    /// TxnOffsetCommit, of this producer: the offsets count when its transaction is committed.
+    /// TxnOffsetCommit. The offsets take effect when this producer's transaction commits.
     Stage(Ticket<CommitReply>, Commit, Producer),
-    /// A producer's transaction has ended, and whether it was committed.
+    /// The transaction of the producer with this id has ended. The flag is true if it committed.
     Ended(i64, bool),
     /// DescribeGroups.
     Describe(Ticket<Result<Description, Refusal>>),
     /// DeleteGroups.
     Delete(Ticket<Result<(), Refusal>>),
-    /// OffsetDelete: one verdict per partition, in order.
+    /// OffsetDelete, with one result per partition, in order.
     DeleteOffsets(Ticket<Verdicts>, Vec<(Name, i32)>),
-    /// The topics of these ids are gone, and their offsets with them. By id: a topic that has the
-    /// name now may have offsets of its own.
+    /// These topics were deleted, so their offsets must be deleted too. They are named by id,
+    /// because a new topic with the same name may already have offsets.
     TopicsDeleted(BTreeSet<TopicId>),
-    /// Time to forget what retention no longer protects.
+    /// Deletes the offsets whose retention has expired.
     Expire,
     /// A deadline may have passed.
     Tick,
@@ -448,7 +447,7 @@ impl Event {
         }
     }
 
-    /// The answer to a request that nobody here can serve.
+    /// Fails the event's request with this error. Returns `None` if the event is not a request.
     pub fn refuse(self, refusal: Refusal) -> Option<Reply> {
         match self {
             Event::Join(ticket, _) => Some(ticket.accept(JoinReply::Refused(refusal))),
@@ -476,21 +475,21 @@ impl Event {
     }
 }
 
-/// What the group wants done.
+/// An action that the state machine asks its caller to perform.
 #[derive(Debug)]
 pub enum Effect {
-    /// Send this answer.
+    /// Send this reply.
     Reply(Reply),
     /// Append these records together; report with [`Event::Persisted`] or
     /// [`Event::PersistFailed`]. Appends of one group keep their order.
     Persist {
-        /// To be handed back.
+        /// Identifies the write in the event that reports its outcome.
         token: Token,
-        /// To appear in one batch.
+        /// These must be written in one batch.
         records: Vec<Record>,
-        /// They belong to this producer's transaction.
+        /// The producer whose transaction the records belong to.
         staged_by: Option<Producer>,
     },
-    /// Tell the operator what the group does.
+    /// Log this line.
     Log(String),
 }

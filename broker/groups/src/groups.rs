@@ -1,7 +1,6 @@
-//! The groups of one partition of `__consumer_offsets`, as a coordinator's state: who is asked, who is woken when, and
-//! what is written.
-//!
-//! Not here: what a group decides (`group`), and the task that all this happens in (`coordinators`).
+//! The groups of one partition of `__consumer_offsets`, as a shard of the coordinator runtime.
+//! Routes messages to the groups, runs their timers and collects their writes. A group's decisions
+//! are made in `group`.
 
 use crate::background::BackgroundPool;
 use crate::codec;
@@ -26,7 +25,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// One row of a list of groups.
+/// A group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     /// The group.
@@ -39,7 +38,7 @@ pub struct Listed {
     pub group_type: &'static str,
 }
 
-/// How many groups there are in each state, and members in all of them.
+/// The number of groups by state and by type, and the total number of members.
 #[derive(Debug, Default)]
 pub struct Counted {
     pub by_state: HashMap<&'static str, usize>,
@@ -47,46 +46,48 @@ pub struct Counted {
     pub members: usize,
 }
 
-/// Offsets that a group is to have when a producer's transaction is committed.
+/// Offsets that take effect when the producer's transaction commits.
 #[derive(Debug)]
 pub struct Staged {
     pub commit: Commit,
     pub producer: Producer,
-    /// The transaction's, as its coordinator has said.
+    /// The transaction's number, as reported by its coordinator.
     pub round: u64,
-    /// In which epoch of this partition's leader it was asked.
+    /// This partition's leader epoch when the transaction was verified.
     pub epoch: i32,
 }
 
-/// What the groups of a partition are told.
+/// The messages that a [`GroupShard`] handles.
 #[derive(Debug)]
 pub enum Message {
-    /// For one group.
+    /// An event for one group.
     Group(Name, Event),
-    /// For one group.
+    /// A transactional offset commit for one group.
     Stage(Name, Staged, Ticket<CommitReply>),
-    /// A producer's transaction ends, for all groups. Meant for one epoch of this partition's leader, if it names one.
+    /// A transaction marker, for all groups. If a leader epoch is given, it must be this
+    /// partition's current one.
     End(MarkerRequest, Option<i32>, Ticket<Result<(), Refusal>>),
-    /// Is there a group with this id?
+    /// Asks whether a group with this id exists.
     Exists(Name, Responder<bool>),
-    /// Which groups are there?
+    /// Lists the groups.
     List(Responder<Vec<Listed>>),
-    /// How many are there?
+    /// Counts the groups and their members.
     Count(Responder<Counted>),
-    /// What have they committed, up to so many offsets?
+    /// Reads up to this many committed offsets.
     Committed(usize, Responder<Looked>),
-    /// These topics are gone.
+    /// These topics were deleted.
     TopicsDeleted(BTreeSet<TopicId>),
 }
 
-/// Keeps the groups of a partition from one leadership of this broker to the next.
+/// Creates the shard of a partition, and keeps the state that must survive a reload.
 pub struct GroupShardFactory {
     index: i32,
     settings: Settings,
     background: BackgroundPool,
-    /// Topics deleted while the groups were not here to hear it.
+    /// Topics that were deleted while the shard was not loaded.
     gone: BTreeSet<TopicId>,
-    /// Of the transactions in this term: their log may be read again in the middle of it.
+    /// Tracks the transactions of this term. It is kept here because the log may be reloaded within
+    /// a term.
     rounds: Arc<Mutex<TransactionTracker>>,
     /// When this broker's first check for expired offsets is due. The delay lets consumers return after an outage or a restore.
     /// Later loads do not start it again, or a coordinator that keeps moving would never check.
@@ -130,7 +131,8 @@ impl ShardFactory for GroupShardFactory {
         groups.epoch = epoch;
         self.rounds.lock().set_term(u64::from(epoch.unsigned_abs()));
         let (partition, count) = (self.index, groups.groups.len());
-        // Most partitions of the offsets topic hold no group: fifty lines at each start say nothing.
+        // Most partitions of the offsets topic hold no group, and would log fifty useless lines at
+        // each start.
         if count == 0 {
             tracing::debug!(partition, epoch, "no groups to load");
         } else {
@@ -169,10 +171,10 @@ pub struct GroupShard {
     next_expiry: Millis,
 }
 
-/// What was written.
+/// Identifies a write when its outcome is reported.
 pub enum Written {
     Of(Name, Token),
-    /// The end of a producer's transaction.
+    /// A transaction marker.
     End {
         producer_id: i64,
         commits: bool,
@@ -288,7 +290,7 @@ impl GroupShard {
             true => self
                 .staging
                 .begin(staged.producer, staged.round, id.clone()),
-            // What has ended since it was asked is not known here.
+            // The transaction may have ended under another leader since it was verified.
             false => Err(Refusal::NotCoordinator),
         };
         match begun {
@@ -333,7 +335,7 @@ impl GroupShard {
         }
     }
 
-    /// The log is read: the groups that are left are live from now on.
+    /// Starts the timers of the loaded groups, and drops the groups that have no state.
     fn wake(&mut self) {
         let now = self.now();
         self.groups.retain(|id, group| {
@@ -398,7 +400,7 @@ impl GroupShard {
         counted
     }
 
-    /// Asks the group, and does what it says.
+    /// Passes an event to a group, and performs the resulting effects.
     fn step(&mut self, id: &Name, event: Event) {
         let now = self.now();
         let limits = (self.settings.limits)(id);
@@ -445,7 +447,7 @@ impl GroupShard {
         }
     }
 
-    /// Sees to it that the group is woken in time. Every heartbeat moves its deadline.
+    /// Sets the group's timer to its next deadline, which every heartbeat moves.
     fn schedule(&mut self, id: &Name) {
         if let Some(due) = self.groups.get(id).and_then(Group::next_deadline) {
             self.timers.wake(id, due);

@@ -19,7 +19,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The last values stay while groups are loading, but for no more than this many rounds.
 const STALE_ROUNDS_MAX: u32 = 3;
 
-/// Committed offsets that are read at a time: some megabytes.
+/// Limits the committed offsets that one refresh reads, to a few megabytes.
 pub(super) const LOOKED_AT_MAX: usize = 50_000;
 
 /// A partition's high watermark and log start offset. The later of two observations compares greater.
@@ -63,7 +63,7 @@ pub struct Committed {
     pub offset: i64,
 }
 
-/// Committed offsets, and how many more there are.
+/// Committed offsets up to a limit, and the number of those beyond it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Looked {
     pub committed: Vec<Committed>,
@@ -159,7 +159,8 @@ fn with_ages(
     lags.collect()
 }
 
-/// Refreshes the lag metrics until the future is dropped. `share_positions` returns at most so many positions of share groups.
+/// Refreshes the lag metrics until the future is dropped. `share_positions` returns the positions
+/// of share groups, up to the given limit.
 pub async fn keep(
     coordinator: Arc<Coordinator>,
     share_positions: impl Fn(usize) -> BoxFuture<'static, Vec<Committed>> + Send + Sync,

@@ -26,7 +26,7 @@ pub mod re2;
 mod record;
 mod staging;
 
-/// The topic in which groups live.
+/// The internal topic that stores groups and their offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 pub use catalog::{Catalog, Requester, StaticCatalog, TopicCatalog};

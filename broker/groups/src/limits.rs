@@ -3,7 +3,7 @@
 use crate::event::Millis;
 use logd_base::config::group::ConsumerSettings;
 
-/// The limits a group lives by, resolved once.
+/// A group's effective settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// `group.min.session.timeout.ms`

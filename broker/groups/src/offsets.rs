@@ -1,10 +1,9 @@
-//! The offsets of one group: what is committed, what is on its way, what has outlived retention.
+//! The offsets of one group: committed, being written, or pending in a transaction. `commit`
+//! validates and writes them.
 //!
-//! Invariant: an offset is visible only once its record is applied, and the records of one group
-//! are applied in the order of the log; so the visible offset is always the last one in the log. One that was committed in a
-//! transaction has its place where it was written, not where the transaction ends: what was committed behind it stays.
-//!
-//! Not here: who may commit (see `commit`).
+//! An offset becomes visible only when its record is applied, and a group's records are applied in
+//! log order. A transactional offset is ordered by the position of its record, not of its marker,
+//! so it does not replace an offset that was committed after it.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -12,19 +11,18 @@ use crate::event::{Fetched, Millis, Name, Producer, Token, Wanted};
 use crate::record::{CommittedOffset, Record, TopicId};
 use logd_proto::collect::CollectBTree;
 
-/// A topic's partition.
+/// A topic's name and a partition index.
 pub(super) type Place = (Name, i32);
 
-/// One write on its way: each place with its new offset, or `None` to forget it.
+/// One write: the new offset of each partition, or `None` to delete it.
 pub(super) type Change = Vec<(Place, Option<CommittedOffset>)>;
 
-/// What a group remembers.
 #[derive(Debug, Default)]
 pub(super) struct Offsets {
     committed: BTreeMap<Place, CommittedOffset>,
-    /// With the producer whose transaction each belongs to, in the order of the log. No empty list is kept.
+    /// The offsets of open transactions with their producers, in log order. No list is empty.
     staged: BTreeMap<Place, Vec<(Producer, CommittedOffset)>>,
-    /// With the producer, if a transaction is to have it.
+    /// The writes in flight, with the producer if they are transactional.
     on_their_way: BTreeMap<Token, (Option<Producer>, Change)>,
 }
 
@@ -33,7 +31,7 @@ impl Offsets {
         self.committed.is_empty() && self.staged.is_empty() && self.on_their_way.is_empty()
     }
 
-    /// Remembers a change until the log has it, and says what to write.
+    /// Registers a write as in flight, and returns its records.
     pub(super) fn begin(
         &mut self,
         token: Token,
@@ -52,13 +50,13 @@ impl Offsets {
         records
     }
 
-    /// The same for places that are to be forgotten.
+    /// Like [`Self::begin`], for deleting the offsets of these partitions.
     pub(super) fn begin_forgetting(&mut self, token: Token, places: Vec<Place>) -> Vec<Record> {
         let change = places.into_iter().map(|place| (place, None)).collect();
         self.begin(token, change, None)
     }
 
-    /// The change is in the log, if this write was one.
+    /// Applies a committed write. Ignores the tokens of writes that are not offsets.
     pub(super) fn finish(&mut self, token: Token) {
         if let Some((staged_by, change)) = self.on_their_way.remove(&token) {
             for (place, value) in change {
@@ -67,13 +65,13 @@ impl Offsets {
         }
     }
 
-    /// A producer's transaction is over. Its offsets count from now on, or never will.
+    /// Applies the producer's transactional offsets if it `commits`, and discards them otherwise.
     pub(super) fn ended(&mut self, producer: i64, commits: bool) {
         self.staged.retain(|place, staged| {
             let last = staged.iter().rposition(|((by, _), _)| *by == producer);
             match last {
                 Some(last) if commits => {
-                    // What others have staged before it comes too late.
+                    // It supersedes the offsets that other transactions wrote before it.
                     let counts = staged.drain(..=last).next_back();
                     let counts = counts.map(|(_, offset)| (place.clone(), offset));
                     self.committed.extend(counts);
@@ -84,12 +82,11 @@ impl Offsets {
         });
     }
 
-    /// The change will never be in the log.
+    /// Discards a write that failed.
     pub(super) fn abandon(&mut self, token: Token) {
         self.on_their_way.remove(&token);
     }
 
-    /// Everything that is committed.
     pub(super) fn committed(&self) -> impl Iterator<Item = (&Place, &CommittedOffset)> {
         self.committed.iter()
     }
@@ -125,8 +122,8 @@ impl Offsets {
         Fetched { offsets, unstable }
     }
 
-    /// All places, to delete them. Offsets on their way are included: their records come first in
-    /// the log.
+    /// All partitions that have an offset, for deleting the group. Includes those in flight, whose
+    /// records precede the tombstones in the log.
     pub(super) fn all(&self) -> Vec<Place> {
         let coming = self.coming().map(|(place, _)| place);
         let known = self.committed.keys().chain(self.staged.keys());
@@ -136,7 +133,8 @@ impl Offsets {
         all
     }
 
-    /// The places whose latest offset, also one on its way, was committed for a topic among `gone`.
+    /// The partitions whose latest offset, including one in flight, belongs to a topic in
+    /// `deleted`.
     pub(super) fn of_topics(&self, gone: &BTreeSet<TopicId>) -> Vec<Place> {
         let committed = self
             .committed
@@ -158,9 +156,9 @@ impl Offsets {
             .collect()
     }
 
-    /// The places whose offsets have outlived retention at `now`. `base` gives the time from which
-    /// an offset's retention counts, or `None` if it is in use. A place with a newer commit on its
-    /// way, or in a transaction, is in use too.
+    /// The partitions whose offsets have expired at `now`. `base` returns the time from which an
+    /// offset's retention counts, or `None` if it is in use. An offset does not expire while a
+    /// newer one is in flight or in a transaction.
     pub(super) fn expired(
         &self,
         now: Millis,
@@ -187,7 +185,7 @@ impl Offsets {
         self.staged.contains_key(place) || self.coming().any(|(coming, _)| coming == place)
     }
 
-    /// Takes what comes next in the log.
+    /// Applies the next record of the log.
     pub(super) fn enter(
         &mut self,
         place: Place,

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use crate::tests::{World, commit, old_client};
 use crate::*;
 
-/// Member slots: a slot forgets its id when it is told to.
+/// Each client forgets its member id when the group refuses it.
 const CLIENTS: usize = 4;
 
 #[derive(Clone, Debug)]
@@ -17,7 +17,7 @@ enum Act {
     Leave(usize),
     Commit(usize, bool),
     Pass(Millis),
-    /// Let the oldest open write succeed, or fail.
+    /// Completes the oldest pending write, with success or failure.
     Land(bool),
     Expire,
     Crash,
@@ -256,7 +256,7 @@ impl Run {
         assert_eq!(reloaded, self.world.group.remembered());
     }
 
-    /// Everything that still waits is answered once writes land and time passes.
+    /// Checks that every request gets a response once the writes complete and time passes.
     fn settle(&mut self) {
         for _ in 0..200 {
             while !self.world.open.is_empty() {

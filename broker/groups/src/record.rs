@@ -1,10 +1,7 @@
-//! What a group leaves behind in `__consumer_offsets`, as values.
+//! The records that a group stores in `__consumer_offsets`. `codec` converts them to bytes.
 //!
-//! Promise: a group rebuilt from its records, oldest first, equals the group that wrote them in
-//! everything a client was told and may rely on.
-//!
-//! Not here: the bytes (see `codec`), and anything a crash may forget: parked requests, pending
-//! members, deadlines.
+//! Replaying a group's records restores everything that a client was told and may rely on. Waiting
+//! requests, pending members and deadlines are not stored.
 
 use bytes::Bytes;
 
@@ -18,45 +15,44 @@ pub type Name = std::sync::Arc<str>;
 /// A topic's id as the 16 bytes of the wire; all zero when unknown.
 pub type TopicId = [u8; 16];
 
-/// A remembered offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     /// The next offset to read.
     pub offset: i64,
     /// The epoch of the last record read, or -1.
     pub leader_epoch: i32,
-    /// The client's own note.
+    /// The client's metadata for the offset.
     pub metadata: Name,
     /// When it was committed.
     pub commit_time: Millis,
-    /// When it may be forgotten, where the client said so itself.
+    /// The expiry time, if the client asked for a retention of its own.
     pub expire_time: Option<Millis>,
     /// The topic's id, or zero when the client named the topic only.
     pub topic_id: TopicId,
 }
 
-/// A member as remembered.
+/// The stored state of a classic member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberRecord {
     /// The member.
     pub member_id: Name,
     /// Its instance id, if it is static.
     pub instance_id: Option<Name>,
-    /// The client's own name for itself.
+    /// The client's `client.id`.
     pub client_id: Name,
-    /// Where it connected from.
+    /// The host that the client connected from.
     pub client_host: Name,
-    /// How long a rebalance waits for it.
+    /// How long a rebalance waits for the member.
     pub rebalance_timeout: Millis,
-    /// How long it may stay silent.
+    /// How long the member may go without a heartbeat.
     pub session_timeout: Millis,
-    /// What it sent for the chosen protocol.
+    /// The member's metadata for the selected protocol.
     pub subscription: Bytes,
-    /// Its share, empty until the leader has assigned it.
+    /// Empty until the leader has sent the assignment.
     pub assignment: Bytes,
 }
 
-/// A generation as remembered.
+/// The stored state of a classic group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupRecord {
     /// Such as `consumer`.
@@ -65,9 +61,9 @@ pub struct GroupRecord {
     pub generation: i32,
     /// The chosen protocol; none in an empty group.
     pub protocol: Option<Name>,
-    /// Who assigns; none in an empty group.
+    /// The member that computes the assignment; none in an empty group.
     pub leader: Option<Name>,
-    /// Since when the group has been as it is.
+    /// When the group entered its current state.
     pub state_since: Millis,
     /// In order of their ids.
     pub members: Vec<MemberRecord>,
@@ -82,7 +78,7 @@ pub enum Record {
         topic: Name,
         /// The partition.
         partition: i32,
-        /// `None` forgets it.
+        /// `None` is a tombstone.
         value: Option<CommittedOffset>,
     },
     /// The group, or its deletion.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 const EXPIRY_CHECK_MS_MIN: Millis = 50;
 
-/// What the coordinator is told once, at the start.
+/// The coordinator's sources of configuration, metadata, time and randomness.
 #[derive(Clone)]
 pub struct Settings {
     /// The limits of the group with this id, asked for at each event.

@@ -1,5 +1,5 @@
-//! Tests of the coordinator over a log that is a list. Leadership comes and goes; appends fail, are
-//! slow, or have an unknown outcome.
+//! Tests of the coordinator over an in-memory log, with leader changes and with appends that fail,
+//! are slow or have an unknown outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -318,7 +318,7 @@ async fn retention_follows_the_system_clock_and_sessions_do_not() {
     }
 }
 
-/// Commits more offsets than may be forgotten by one batch.
+/// Commits more offsets than one batch of tombstones can delete.
 async fn commit_very_many(groups: &Coordinator) {
     for hundred in 0..60 {
         let mut many = commit("", -1, &"t".repeat(249), 1);

@@ -1,7 +1,5 @@
-//! Transactions that have offsets in one partition of `__consumer_offsets`: which are open, and in which groups. Pure; the
-//! clock is an argument.
-//!
-//! Not here: what a group makes of them (`offsets`).
+//! Tracks the open transactions of one partition of `__consumer_offsets`, and the groups in which
+//! they have offsets. `offsets` stores the offsets themselves. Pure.
 
 use crate::event::{Name, Refusal};
 use logd_coordinator::Producer;
@@ -22,9 +20,9 @@ struct Open {
 #[derive(Debug, Default)]
 pub(super) struct Staging {
     open: HashMap<i64, Open>,
-    /// Producers whose end is on its way into the log.
+    /// Producers whose marker is being written.
     closing: HashSet<i64>,
-    /// Shared with whoever reads the log again in the same term.
+    /// Survives a reload of the log within the same term.
     rounds: Arc<Mutex<TransactionTracker>>,
 }
 
@@ -36,7 +34,7 @@ impl Staging {
         }
     }
 
-    /// A producer has offsets in a group's log.
+    /// Records that the producer has transactional offsets in this group.
     pub fn enter(&mut self, (id, epoch): Producer, group: Name) {
         let groups = BTreeSet::new();
         let open = self.open.entry(id).or_insert(Open { epoch, groups });
@@ -44,10 +42,11 @@ impl Staging {
         open.groups.insert(group);
     }
 
-    /// The coordinator has said that the producer's transaction of this round is open.
+    /// Admits offsets of a transaction that its coordinator has verified as open.
     ///
     /// # Errors
-    /// If its end has come first, or that of another one is on its way: what is written behind it would count for nothing.
+    /// If the transaction's marker arrived first, or another marker of the producer is being
+    /// written. Offsets written after the marker would not be part of the transaction.
     pub fn begin(&mut self, producer: Producer, round: u64, group: Name) -> Result<(), Refusal> {
         let mut rounds = self.rounds.lock();
         if rounds.has_ended(producer.0, round) {
@@ -62,17 +61,19 @@ impl Staging {
         Ok(())
     }
 
-    /// Whether an end has to be written. If so, its outcome must be told.
+    /// Returns whether the marker must be written. If so, the caller must report the outcome to
+    /// [`Self::on_marker_written`] or [`Self::on_marker_failed`].
     ///
     /// # Errors
-    /// While another one of the producer is on its way: a second one behind it could end the next transaction.
+    /// While another marker of the producer is being written, because a second marker could end its
+    /// next transaction.
     pub fn closes(&mut self, ending: &MarkerRequest, now: Instant) -> Result<bool, Refusal> {
         let id = ending.producer_id;
         if self.closing.contains(&id) {
             return Err(Refusal::NotAvailable);
         }
         let open = self.open.get(&id).map(|open| open.epoch);
-        // Where a transaction began is known to the partition alone.
+        // Only the partition knows the offset at which a transaction began.
         let first_offset = ending.first_offset;
         let writer = ProducerTransaction {
             first_offset,
@@ -90,12 +91,11 @@ impl Staging {
         Ok(is_needed)
     }
 
-    /// The log did not take the end.
     pub fn stays_open(&mut self, producer_id: i64) {
         self.closing.remove(&producer_id);
     }
 
-    /// The end is in the log. Returns the groups that have offsets of the transaction.
+    /// Returns the groups that have offsets of the transaction.
     pub fn ended(&mut self, producer_id: i64) -> BTreeSet<Name> {
         self.closing.remove(&producer_id);
         let open = self.open.remove(&producer_id);

@@ -29,7 +29,8 @@ impl AcceptRate {
         }
     }
 
-    /// Takes back a connection that its address's quota has refused, so that one address cannot use up the rate of all.
+    /// Uncounts a connection that its address's quota has refused, so that one address cannot use
+    /// up the shared rate.
     pub fn take_back(&self) {
         if self.per_second.load(Ordering::Relaxed) > 0 {
             self.meter.lock().take_back(1.0);

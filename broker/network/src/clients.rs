@@ -33,7 +33,7 @@ struct ClientEntry {
 #[derive(Debug, Default)]
 struct RegistryState {
     all: HashMap<ClientIdentity, ClientEntry>,
-    /// Those without connections, by when they left.
+    /// The clients without connections, in the order in which they disconnected.
     disconnected: BTreeMap<u64, ClientIdentity>,
     /// The last key used in `disconnected`.
     disconnects: u64,
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(all.len(), REMEMBERED_MAX);
         assert!(all.contains(&("here".into(), 1)));
         assert!(!all.contains(&("0".into(), 0)), "it left first");
-        // Who comes back has not left.
+        // A client that reconnects no longer counts as disconnected.
         let last = (REMEMBERED_MAX + 9).to_string();
         here.identify(&ann, &last);
         drop(busy);

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-/// How long a client that tried TLS is remembered: its owner is looking for the mistake meanwhile.
+/// How long such a client is reported, which gives its owner time to look for the mistake.
 const TLS_REMEMBERED: Duration = Duration::from_secs(600);
 
 static LAST_TLS_CLIENT: Mutex<Option<(Instant, IpAddr)>> = Mutex::new(None);

@@ -1,8 +1,7 @@
-//! When a connection is given up on.
+//! Decides when a connection times out. Pure: the caller passes the time.
 //!
-//! Promise: a peer that sends nothing, sends too slowly, or does not read is let go in bounded time, and is
-//! not blamed for time in which the broker itself did not read. Pure: the caller has the clock.
-//! Not here: sockets, and how many connections there may be.
+//! A peer that sends nothing, sends too slowly or does not read is disconnected within a bounded
+//! time. Time in which the broker itself did not read does not count towards the peer's rate.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -10,18 +9,18 @@ use tokio::time::Instant;
 /// Time limits for a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionTimeouts {
-    /// A connection is closed if for this long no request comes, or no byte is read of answers that
-    /// wait.
+    /// A connection is closed after this long without a request, or without reading any of its
+    /// pending responses.
     pub idle: Duration,
-    /// The first request must be here within this, if the peer has to begin with a handshake.
+    /// The time limit for the first request, if the peer must begin with a handshake.
     pub handshake: Duration,
-    /// In each such span a frame that has begun must end or make progress.
+    /// The window in which a partly received frame must complete or make progress.
     pub stalled: Duration,
-    /// How many bytes per second such a frame must bring, over such a span.
+    /// The minimum rate of a partly received frame, measured over each window.
     pub frame_bytes_per_second: u64,
 }
 
-/// What a peer was too late with.
+/// Why a connection timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TimeoutKind {
     #[error("idle for too long")]
@@ -38,17 +37,17 @@ pub enum TimeoutKind {
     Unread,
 }
 
-/// How things stand between broker and peer.
+/// What a connection is currently doing.
 #[derive(Debug, Clone, Copy)]
 pub struct IoState {
-    /// Part of a frame is here, and more of it is read as it comes.
+    /// Part of a frame has arrived, and the broker is reading the rest.
     pub arriving: bool,
-    /// It waits for an answer, or because it was told to.
+    /// The peer waits for a response, or is throttled.
     pub waiting: bool,
     pub unread: bool,
 }
 
-/// A span in which a frame must bring something.
+/// The current window over which a frame's rate is measured.
 #[derive(Debug, Clone, Copy)]
 struct Span {
     since: Instant,
@@ -61,7 +60,7 @@ struct Span {
 pub struct Deadlines {
     timeouts: ConnectionTimeouts,
     opened: Instant,
-    /// A request, an answer or a write was last done.
+    /// The time of the last request, response or write.
     progress: Instant,
     any_request: bool,
     handshake_required: bool,
@@ -80,7 +79,6 @@ impl Deadlines {
         }
     }
 
-    /// Sets other time limits from now on.
     pub fn set_timeouts(&mut self, timeouts: ConnectionTimeouts) {
         self.timeouts = timeouts;
     }
@@ -94,12 +92,11 @@ impl Deadlines {
         self.handshake_required && !self.any_request
     }
 
-    /// An answer was ready or written.
+    /// Records that a response became ready or was written.
     pub fn progress(&mut self, now: Instant) {
         self.progress = now;
     }
 
-    /// Bytes came.
     pub fn arrived(&mut self, now: Instant, bytes: usize) {
         self.progress = now;
         let span = self.frame.get_or_insert(Span {
@@ -120,7 +117,7 @@ impl Deadlines {
         }
     }
 
-    /// A client that was told to wait may go on.
+    /// Restarts the timers when a client's throttling ends.
     pub fn resume(&mut self, now: Instant) {
         self.progress = now;
         if let Some(span) = &mut self.frame {
@@ -128,7 +125,7 @@ impl Deadlines {
         }
     }
 
-    /// Excuses a time in which the broker itself did not read.
+    /// Excludes time in which the broker itself did not read.
     pub fn excuse(&mut self, time: Duration) {
         if let Some(span) = &mut self.frame {
             span.since += time;
@@ -136,7 +133,7 @@ impl Deadlines {
         }
     }
 
-    /// When [`Deadlines::expired`] is to be asked again.
+    /// When [`ConnectionDeadlines::expired`] must be called next.
     pub fn next(&self, io_state: IoState) -> Option<Instant> {
         let p = &self.timeouts;
         let arriving = self.frame.filter(|_| io_state.arriving);
@@ -149,7 +146,7 @@ impl Deadlines {
         waits.into_iter().flatten().min()
     }
 
-    /// What the peer is too late with, if anything.
+    /// The timeout that has expired, if any.
     pub fn expired(&mut self, now: Instant, io_state: IoState) -> Option<TimeoutKind> {
         let p = self.timeouts;
         let passed = |since: Instant, wait: Duration| now.saturating_duration_since(since) >= wait;
@@ -202,7 +199,7 @@ mod tests {
     }
 
     impl Peer {
-        /// One that has sent its first request.
+        /// A peer that has sent its first request.
         fn new() -> Self {
             let now = Instant::now();
             let mut deadlines = Deadlines::new(TIMEOUTS, now);

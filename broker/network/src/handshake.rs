@@ -1,7 +1,8 @@
-//! From an accepted socket to a stream: whether the client speaks TLS, and whose certificate it shows.
+//! Turns an accepted socket into a stream: detects TLS, performs its handshake and checks the
+//! client's certificate. Passwords are checked in `login`.
 //!
-//! Promise: a client that speaks the wrong protocol is told nothing that it could misread, and the log says what to set.
-//! Not here: passwords (`login`).
+//! A client that uses the wrong protocol gets no reply that it could misread, and the log says
+//! which setting to change.
 
 use logd_base::access::Principal;
 use logd_base::config::start::{ClientCertificates, ListenerSecurity, TlsMode};
@@ -16,16 +17,16 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-/// A handshake that has begun must be over after this.
+/// The time limit for a TLS handshake.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Detects TLS and performs its handshake, by the current settings of a listener.
 #[derive(Debug, Clone)]
 pub struct Handshaker {
     pub port: PortKind,
-    /// Changes at once.
+    /// Dynamic configuration, which applies to the next handshake.
     pub admission: watch::Receiver<Arc<Admission>>,
-    /// Absent: nobody can speak TLS.
+    /// Without certificates, the listener cannot offer TLS.
     pub certificates: Option<Certificates>,
 }
 
@@ -88,7 +89,7 @@ impl Handshaker {
         })
     }
 
-    /// Speaks TLS if the listener has it and the client begins with it.
+    /// Performs a TLS handshake if the listener supports TLS and the client starts one.
     async fn negotiate(
         &self,
         socket: TcpStream,

@@ -1,4 +1,5 @@
-//! Cuts a connection's bytes into length-prefixed frames, within the broker's budget for requests.
+//! Splits a connection's bytes into length-prefixed frames, within the broker's memory budget for
+//! requests.
 
 use crate::limits::{FREE_BYTES, MemoryPermit, SharedLimits};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -11,18 +12,18 @@ use tokio::time::Instant;
 /// How far the buffer grows ahead of the bytes that have arrived.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
-/// The part of a frame that has arrived.
+/// Buffers a connection's bytes until they form a frame.
 #[derive(Debug)]
 pub struct Inbox {
     buffer: BytesMut,
     /// Size of the frame whose prefix has been read.
     frame: Option<usize>,
     held: MemoryPermit,
-    /// How long the frame waited for room in the broker's budget, since that was last asked for.
+    /// How long reads have waited for the memory budget since the last call of `take_waited`.
     waited: Duration,
 }
 
-/// Counts how long a frame waits, also when the wait is broken off.
+/// Measures a wait, even if it is cancelled.
 struct Waiting<'a> {
     waited: &'a mut Duration,
     since: Instant,
@@ -46,7 +47,7 @@ impl Default for Inbox {
 }
 
 impl Inbox {
-    /// Cuts a whole frame off the front, with the bytes of the budget it holds.
+    /// Removes the next complete frame from the buffer, and returns it with its memory permit.
     ///
     /// # Errors
     /// If the size in front of the frame is invalid or above `limit`.
@@ -85,7 +86,7 @@ impl Inbox {
         Default::default()
     }
 
-    /// The bytes that have arrived and are not cut off yet.
+    /// The bytes that have arrived and were not yet returned as a frame.
     pub fn buffered(&self) -> &[u8] {
         &self.buffer
     }
@@ -99,9 +100,9 @@ impl Inbox {
         self.buffer.is_empty() && self.frame.is_none()
     }
 
-    /// Reads what there is. The buffer grows with what has arrived, not with what was announced.
-    /// For a frame that counts against the budget, only its own bytes are read, so that its share
-    /// covers no other frame's. Returns 0 at the end of the stream. Cancel-safe.
+    /// Reads the available bytes. The buffer grows with what has arrived, not with the announced
+    /// size. For a frame that counts against the budget, only its own bytes are read, so that its
+    /// permit covers no other frame. Returns 0 at the end of the stream. Cancel-safe.
     ///
     /// # Errors
     /// Those of the socket.
@@ -137,8 +138,8 @@ impl Inbox {
     }
 }
 
-/// Whether a frame's bytes count against the broker's budget. Smaller ones are bounded by how many
-/// requests a connection may have in flight: a heartbeat does not wait for others' records.
+/// Whether a frame counts against the memory budget. Small frames are bounded by a connection's
+/// limit on requests in flight instead, so that a heartbeat never waits for other clients' records.
 fn is_counted(frame_bytes: usize) -> bool {
     frame_bytes > FREE_BYTES
 }

@@ -1,5 +1,5 @@
-//! What all connections share: how many there may be, and how many bytes of requests, and of unread answers, they
-//! may hold.
+//! The limits that all connections share: their number, and the memory for requests and for unread
+//! responses.
 
 use crate::accept_rate::AcceptRate;
 use crate::clients::ClientRegistry;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Bytes are counted in these, because a semaphore counts in 32 bits.
+/// The budget is counted in these units, because a semaphore acquires at most `u32::MAX` permits.
 const UNIT_BYTES: usize = 1024;
 
 /// Frames up to this size are not counted: a connection holds at most one such buffer for each of its requests
@@ -23,7 +23,7 @@ struct Shared {
     counts: Mutex<ConnectionCounts>,
     bytes: Arc<Semaphore>,
     bytes_max: AtomicUsize,
-    /// Held while the budget is changed: one change at a time.
+    /// Serializes changes of the budget.
     resizing: tokio::sync::Mutex<()>,
     /// One connection at a time may finish its frame beyond the budget.
     finisher: Arc<Semaphore>,
@@ -41,7 +41,7 @@ struct ConnectionCounts {
     per_address: HashMap<IpAddr, usize>,
 }
 
-/// What a frame holds of the budget, until its request is answered.
+/// A frame's part of the memory budget, held until its request is answered.
 #[derive(Debug, Default)]
 pub struct MemoryPermit {
     permit: Option<OwnedSemaphorePermit>,
@@ -82,7 +82,7 @@ pub enum ConnectionLimitError {
 }
 
 impl ConnectionLimitError {
-    /// What metrics call it.
+    /// The value of the metric's label.
     pub fn label(self) -> &'static str {
         match self {
             ConnectionLimitError::Total => "total",
@@ -92,7 +92,7 @@ impl ConnectionLimitError {
 }
 
 impl SharedLimits {
-    /// `bytes` is what requests may hold while they arrive and are worked on.
+    /// `bytes` is the memory budget for requests that are being received or handled.
     pub fn new(connections: usize, per_address: usize, bytes: usize) -> Self {
         let units = bytes.div_ceil(UNIT_BYTES).min(Semaphore::MAX_PERMITS);
         Self(Arc::new(Shared {
@@ -165,8 +165,8 @@ impl SharedLimits {
         (counts.max, counts.per_address_max) = (connections, per_address);
     }
 
-    /// Changes the budget for requests. A smaller one takes effect as requests at work give their
-    /// bytes back, before new ones get any. So it may take as long as they do.
+    /// Changes the memory budget for requests. A reduction waits until requests in progress release
+    /// their memory, and has priority over new requests.
     pub async fn set_bytes(&self, bytes: usize) {
         let _one = self.0.resizing.lock().await;
         let wanted = bytes.div_ceil(UNIT_BYTES).min(Semaphore::MAX_PERMITS);
@@ -180,7 +180,7 @@ impl SharedLimits {
         }
         while wanted < units {
             let fewer = u32::try_from(units - wanted).unwrap_or(u32::MAX);
-            // It is never closed.
+            // The semaphore is never closed.
             let Ok(permits) = self.0.bytes.acquire_many(fewer).await else {
                 break;
             };
@@ -192,17 +192,16 @@ impl SharedLimits {
         }
     }
 
-    /// Sets how many bytes unread answers may hold from now on. Until then they have no bound.
+    /// Sets the memory limit for unread responses. There is none before the first call.
     pub fn set_unread_bytes(&self, bytes: usize) {
         self.0.unread.set_bytes_max(bytes);
     }
 
-    /// Watches how one more connection's client reads.
+    /// Starts tracking how fast a connection's client reads.
     pub fn track_reads(&self) -> ReadProgress {
         self.0.unread.watch()
     }
 
-    /// Who has these connections.
     pub fn clients(&self) -> &ClientRegistry {
         &self.0.clients
     }
@@ -219,7 +218,7 @@ impl SharedLimits {
         self.0.bytes_max.load(Ordering::Relaxed)
     }
 
-    /// Extends `held` to `bytes` if there is room at once.
+    /// Extends `held` to `bytes` if that needs no waiting.
     pub fn try_hold(&self, held: &mut MemoryPermit, bytes: usize) -> bool {
         if bytes <= held.bytes || held.finisher.is_some() {
             return true;
@@ -234,9 +233,9 @@ impl SharedLimits {
         true
     }
 
-    /// Waits until `held` can be extended to `bytes`. Frames that have arrived in part may hold all
-    /// the room that they wait for. One of them may go beyond the budget, so that it ends and gives
-    /// back what it holds.
+    /// Waits until `held` can be extended to `bytes`. Partly received frames could hold the whole
+    /// budget and deadlock, so one of them may exceed it in order to complete and release its
+    /// memory.
     pub async fn hold(&self, held: &mut MemoryPermit, bytes: usize) {
         if bytes <= held.bytes || held.finisher.is_some() {
             return;
@@ -253,7 +252,7 @@ impl SharedLimits {
             Ok(finisher) = self.0.finisher.clone().acquire_owned(), if half_here => {
                 held.finisher = Some(finisher);
             }
-            // Neither is ever closed.
+            // Neither semaphore is ever closed.
             else => {}
         }
     }

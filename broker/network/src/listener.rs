@@ -44,7 +44,7 @@ pub struct ListenerSettings {
     pub limits: watch::Receiver<ConnectionLimits>,
 }
 
-/// A bound socket that does not listen yet: whoever connects is refused, and tries another broker.
+/// A bound socket that does not listen yet, so clients are refused and try another broker.
 #[derive(Debug)]
 pub struct Listener {
     name: Arc<str>,
@@ -57,7 +57,7 @@ impl Listener {
     /// ready, they would wait for it while others could serve them.
     ///
     /// # Errors
-    /// If the address is taken or not ours.
+    /// If the address is in use or not local.
     pub fn bind(name: &str, address: SocketAddr) -> Result<Self, BindError> {
         let bound = || -> io::Result<(Socket, SocketAddr)> {
             let socket = Socket::new(
@@ -106,7 +106,7 @@ impl Listener {
         &self.name
     }
 
-    /// Where it really listens, also when port 0 was asked for.
+    /// The bound address, with the actual port if port 0 was requested.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -195,7 +195,8 @@ pub trait Protocol: Send + Sync + 'static {
         false
     }
 
-    /// Counts a connection that is about to be served. Returns how long to accept no other.
+    /// Counts a connection that is about to be served. Returns how long to pause before accepting
+    /// the next.
     fn pause(&self) -> Duration {
         Duration::ZERO
     }
@@ -230,7 +231,7 @@ async fn accept(
                 }
                 Ok((socket, peer)) => match admit(peer.ip(), protocol.is_proxy(peer.ip())) {
                     Ok(permit) => {
-                        // Answers are written whole; waiting for more to send only delays them.
+                        // Responses are written whole, so Nagle's algorithm would only delay them.
                         if let Err(error) = socket.set_nodelay(true) {
                             warn!(%peer, %error, "TCP_NODELAY refused");
                         }

@@ -8,10 +8,10 @@ use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
-/// Beyond it, those that were quiet for a while make room.
+/// At this limit, idle meters are evicted.
 const METERS_MAX: usize = 100_000;
 
-/// Looking for quiet ones takes a while, so it is not done more often.
+/// The minimum time between scans for idle meters, which are slow.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ struct Meters {
 }
 
 impl Meters {
-    /// A client can call itself something else each time. If there are too many names, the new ones share a meter.
+    /// A client can use a new id for each request. When the table is full, new ids share one meter.
     fn of(&mut self, whose: (&'static str, Sharers), now: Instant) -> &mut Meter {
         let own = self.all.hasher().hash_one(&whose);
         if self.all.len() < METERS_MAX || self.all.contains_key(&own) {
@@ -88,7 +88,7 @@ pub struct ProtocolQuotas {
 }
 
 impl ProtocolQuotas {
-    /// Quotas know all clients of the protocol as `client_id`.
+    /// Quotas treat all clients of the protocol as having this `client_id`.
     pub fn new(client_id: &'static str, metadata: View) -> Self {
         Self {
             client_id,

@@ -1,11 +1,12 @@
-//! Limits the answers that clients leave unread.
+//! Limits the memory of responses that clients leave unread.
 //!
-//! Promise: unread answers of all connections together hold no more than a set number of bytes.
-//! Beyond that, the connection ends whose client has left most for longest: bytes times time. The
-//! client can ask for its answers again.
-//! A client that reads at a fair pace is not counted, however much is on its way to it: that is a
-//! consumer that catches up, and most of what it reads is in the kernel's memory, not ours.
-//! Not here: how long a client may read nothing while there is room (`deadlines`).
+//! When the total of all connections exceeds the limit, the connection with the largest product of
+//! unread bytes and waiting time is closed. Its client can repeat the requests.
+//!
+//! A client that reads fast enough is not counted, however much is queued for it. That is a
+//! consumer that catches up, and most of what it reads is in the kernel's page cache.
+//!
+//! `deadlines` limits how long a client may read nothing while the total is below the limit.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -14,11 +15,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Whether a client keeps up is judged over such spans.
+/// A client's read rate is measured over windows of this length.
 const SPAN: Duration = Duration::from_secs(5);
 
-/// A client keeps up if, at the pace of its last span, it would have read everything after this
-/// many spans.
+/// A client keeps up if, at the rate of its last window, it would read everything within this many
+/// windows.
 const SPANS_MAX: usize = 60;
 
 /// What one client leaves unread.
@@ -26,7 +27,7 @@ const SPANS_MAX: usize = 60;
 struct Backlog {
     bytes: usize,
     since: Instant,
-    /// Told when the connection is to end.
+    /// Notified when the connection must close.
     shed: Arc<Notify>,
 }
 
@@ -89,7 +90,7 @@ impl Unread {
         backlogs.enforce_limit(Instant::now());
     }
 
-    /// Watches how one more connection's client reads.
+    /// Starts tracking how fast a connection's client reads.
     pub fn watch(&self) -> ReadProgress {
         let mut backlogs = self.0.lock();
         backlogs.last += 1;
@@ -108,27 +109,26 @@ impl Unread {
     }
 }
 
-/// How one client reads its answers.
+/// Tracks how fast one client reads its responses.
 #[derive(Debug)]
 pub struct ReadProgress {
     connection: u64,
     unread: Unread,
-    /// Since when it is watched, and how much it has read since. `None` while nothing waits for it.
+    /// The start of the current window, and the bytes read since. `None` while nothing is unread.
     span: Option<(Instant, usize)>,
-    /// It did not keep up in the last span.
+    /// Whether the client did not keep up in the last window.
     lags: bool,
     shed: Arc<Notify>,
 }
 
 impl ReadProgress {
-    /// The client took so many bytes.
     pub fn took(&mut self, bytes: usize) {
         if let Some((_, taken)) = &mut self.span {
             *taken += bytes;
         }
     }
 
-    /// So much waits for the client now.
+    /// Reports how many bytes are unread now.
     pub fn waits(&mut self, now: Instant, bytes: usize) {
         if bytes == 0 {
             self.span = None;
@@ -148,12 +148,12 @@ impl ReadProgress {
         }
     }
 
-    /// When [`ReadProgress::waits`] is to be called again, whatever happens.
+    /// When [`ReadProgress::set_unread`] must be called next, at the latest.
     pub fn next(&self) -> Option<Instant> {
         self.span.map(|(since, _)| since + SPAN)
     }
 
-    /// Resolves when the connection has to end to make room.
+    /// Resolves when the connection must close to free memory.
     pub async fn shed(&self) {
         match self.lags {
             true => self.shed.notified().await,
@@ -184,7 +184,7 @@ impl ReadProgress {
 
     fn leaves(&self, now: Instant, bytes: usize) {
         let backlogs = &mut *self.unread.0.lock();
-        // A connection that has to make room is not counted any more.
+        // A connection that was told to close is no longer counted.
         if let Some(backlog) = backlogs.backlogs.get_mut(&self.connection) {
             backlogs.bytes = backlogs.bytes - backlog.bytes + bytes;
             backlog.bytes = bytes;
@@ -212,7 +212,7 @@ mod tests {
         (unread, Instant::now())
     }
 
-    /// Clients that were each left so many bytes, one second after the other, and have taken none since.
+    /// Clients that each got these numbers of bytes, a second apart, and have read nothing.
     fn left(unread: &Unread, begun: Instant, bytes: &[usize]) -> Vec<ReadProgress> {
         let mut readings: Vec<_> = bytes.iter().map(|_| unread.watch()).collect();
         for (seconds, (reading, bytes)) in (0..).zip(readings.iter_mut().zip(bytes)) {

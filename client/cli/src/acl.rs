@@ -1,6 +1,7 @@
-//! `logctl acl`: who may do what.
+//! `logctl acl`: creates, lists and deletes ACLs.
 //!
-//! Promise: what somebody needs to produce, or to consume, is one option. Nothing is taken back before it was shown.
+//! The ACLs that a producer or a consumer needs on a resource take one option. Deleted ACLs are
+//! always shown.
 
 use clap::{Args, Subcommand, ValueEnum, builder::PossibleValuesParser, builder::TypedValueParser};
 use logctl_common::confirm;

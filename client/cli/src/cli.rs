@@ -1,6 +1,7 @@
-//! The top of the command line: the families of commands.
+//! The top level of the command line, which lists the command groups.
 //!
-//! Not here: a family's own options, which stand beside its code, and the global ones ([`logctl_common::context`]).
+//! Each group defines its options next to its code. The global options are in
+//! [`logctl_common::context`].
 
 use clap::builder::Resettable;
 use clap::parser::ValueSource;

@@ -1,7 +1,8 @@
-//! `logctl completion`: scripts for shells.
+//! `logctl completion`: prints a shell completion script, generated from this binary's own command
+//! line.
 //!
-//! Promise: what is completed is what this very program understands. Not here: names of topics and groups, for which a
-//! shell would have to ask brokers at every key.
+//! Names of topics and groups are not completed, because the shell would have to query the brokers
+//! on every keystroke.
 
 use clap::{Args, CommandFactory, ValueEnum};
 use clap_complete::aot;

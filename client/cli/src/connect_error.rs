@@ -48,7 +48,8 @@ impl From<String> for ConnectError {
 impl From<AdminError> for ConnectError {
     fn from(error: AdminError) -> ConnectError {
         match error.kafka_code() {
-            // The broker's own text names DescribeConfigs, of which this one config is exempt.
+            // The broker's message names DescribeConfigs, but this particular config needs only
+            // Describe.
             Some(ErrorCode::ClusterAuthorizationFailed) => ConnectError {
                 kind: ConnectErrorKind::NotAuthorized,
                 message: "this user lacks the Describe permission on the cluster".to_owned(),

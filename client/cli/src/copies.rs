@@ -1,4 +1,5 @@
-//! How much each broker has yet to copy, for how long, or what blocks it.
+//! Replica catch-up progress: how much each broker still has to copy, how long that will take, and
+//! what blocks it.
 
 use std::time::Duration;
 
@@ -161,7 +162,7 @@ impl CopyStatus {
     }
 }
 
-/// Extends a line of progress by the copies to the brokers that are `is_shown`.
+/// Appends to a progress line the catch-up progress of the brokers that `is_shown` selects.
 pub async fn with_progress(
     operator: &mut Operator,
     line: String,

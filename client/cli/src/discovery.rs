@@ -1,10 +1,10 @@
-//! Finds out where brokers answer operators, from the address where they serve clients.
+//! Discovers the address of a broker's admin API through the Kafka listener.
 //!
-//! Promise: each broker is asked for its own address, and the first that can be reached there is taken, so a broker
-//! that is down or hangs holds nobody up. Nobody who belongs to another cluster is taken: an address such as
-//! 127.0.0.1 leads elsewhere from each machine.
+//! All brokers are asked for their own address concurrently, and the first one that is reachable
+//! there is used, so a broker that is down or hung causes no delay. The cluster ID is checked,
+//! because an address such as 127.0.0.1 can lead to another cluster from this machine.
 //!
-//! Not here: what operators ask ([`crate::operator`]).
+//! The admin API's calls are in [`crate::operator`].
 
 use std::time::Duration;
 
@@ -20,17 +20,17 @@ use tonic::transport::Channel;
 use crate::connect_error::{self, ConnectError, ConnectErrorKind};
 use crate::operator::knock;
 
-/// The setting with which a broker says where it answers operators.
+/// The config in which a broker reports the address of its admin API.
 const SETTING: &str = "logd.operators.address";
 
-/// Whom to ask for addresses.
+/// The bootstrap brokers and credentials that are used to discover the admin API.
 #[derive(Debug)]
 pub struct Discovery {
     brokers: Vec<String>,
     access: Access,
-    /// For where operators are answered.
+    /// The TLS configuration for the admin API.
     tls: Option<Tls>,
-    /// Knows the brokers that the user did not name, once it is connected.
+    /// The Kafka client, once connected. It also knows the brokers that the user did not name.
     kafka: Option<Kafka>,
 }
 
@@ -44,10 +44,10 @@ impl Discovery {
         }
     }
 
-    /// A broker that answers operators, and its address.
+    /// Returns the address of a reachable admin API, and a channel to it.
     ///
     /// # Errors
-    /// If none does within `limit`.
+    /// If none is reachable within `limit`.
     pub async fn find(&mut self, limit: Duration) -> Result<(String, Channel), Failure> {
         let found = tokio::time::timeout(limit, self.search(limit)).await;
         found.unwrap_or_else(|_| Err(nobody(vec![format!("no answer within {limit:?}").into()])))
@@ -107,7 +107,7 @@ impl Discovery {
         Err(nobody(silent))
     }
 
-    /// Nothing is tried again: others may answer at once.
+    /// Connects without retries, because another broker may respond immediately.
     async fn connect(&self, limit: Duration) -> Result<Kafka, Failure> {
         let client = self.access.client(self.brokers.iter().cloned());
         let client = client.connect_timeout(limit).request_timeout(limit);
@@ -122,7 +122,7 @@ pub async fn has_admin_api(kafka: &Kafka, limit: Duration) -> bool {
     matches!(addresses, Ok(Ok(found)) if !found.is_empty())
 }
 
-/// What a broker says; `None` from one that is older than the setting.
+/// The admin API address that a broker reports. `None` if the broker predates this config.
 async fn address_of(
     kafka: &Kafka,
     broker: i32,

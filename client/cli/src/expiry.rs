@@ -16,7 +16,8 @@ pub fn days_left(expiration: i64) -> i64 {
     days(expiration - Timestamp::now().as_second())
 }
 
-/// The last hour counts as a day, and so does the first without.
+/// Rounds away from zero: the last valid hour counts as one day, and the first expired hour as
+/// minus one.
 fn days(seconds: i64) -> i64 {
     match seconds {
         ..=0 => seconds.div_euclid(DAY_SECONDS),

@@ -48,7 +48,7 @@ impl FailoverList {
         }
     }
 
-    /// The replicas, after a warning for each broker whose own are missing.
+    /// Returns the replicas, after warning about each broker that did not report its own.
     pub fn warn_if_partial(self, out: Out) -> Vec<FailoverReplica> {
         if self.is_unknown {
             out.warn("the failover state is unknown, because the broker did not respond");

@@ -1,14 +1,14 @@
-//! Changes that somebody may interrupt.
+//! Runs changes that the user may interrupt.
 //!
-//! Promise: Ctrl-C ends a change at once, and says that it may have been made all the same: a
-//! broker that was asked goes on.
+//! Ctrl-C ends the wait immediately. The failure says that the change may still have been applied,
+//! because a broker that has received the request continues.
 
 use std::future::Future;
 
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::signals::Signals;
 
-/// From its creation on, a signal ends the change that is under way instead of the process.
+/// While this exists, a signal ends the change in progress instead of the process.
 pub struct Interruptible {
     signals: Signals,
 }
@@ -21,8 +21,8 @@ impl Interruptible {
     }
 
     /// # Errors
-    /// Those of the change, or that it was interrupted. `look` is the command that shows what came
-    /// of it.
+    /// If the change fails or is interrupted. `check_command` is the command that shows the
+    /// change's outcome.
     pub async fn run<T>(
         &mut self,
         what: &str,
@@ -33,7 +33,7 @@ impl Interruptible {
     }
 }
 
-/// Waits for a change, but no longer than until `interrupted`.
+/// Waits for a change, unless `interrupted` completes first.
 ///
 /// # Errors
 /// As [`Interruptible::run`].
@@ -52,7 +52,7 @@ pub async fn unless<T>(
     }
 }
 
-/// Whether a failure is the end of the whole command.
+/// Whether a failure is an interruption, which must end the whole command.
 pub fn ends_all(failure: &Failure) -> bool {
     matches!(failure.exit(), Exit::Interrupted | Exit::Terminated)
 }

@@ -1,11 +1,12 @@
-//! `logctl`: topics, records and groups from a terminal or a script.
+//! `logctl`: manages topics, records and groups from a terminal or a script.
 //!
-//! Promise: data goes to stdout and everything else to stderr; every command prints a table or JSON; an
-//! error says what, where and what to do; the exit code says which kind of failure it was
-//! ([`Exit`]). A reader that goes away (`| head`) is not a failure.
+//! Data goes to stdout and everything else to stderr. Every command prints a table or JSON. An
+//! error says what failed, where, and what to do, and the exit code gives its kind ([`Exit`]). A
+//! closed pipe (`| head`) is not a failure.
 //!
-//! Not here: Kafka's protocol, which is the library's business; this uses its public items only. What operators
-//! ask goes to the brokers' own service (`operator`).
+//! The Kafka protocol is implemented in the client library, of which this crate uses only the
+//! public API. Administrative commands use the brokers' gRPC admin API through the `operator`
+//! module.
 
 mod cli;
 
@@ -91,7 +92,7 @@ fn start(context: &mut Context, command: Command) -> Result<Exit, Failure> {
     runtime.block_on(run(context, command))
 }
 
-/// Others need neither certificates nor a password.
+/// Commands that do not contact a cluster need neither certificates nor a password.
 fn asks_a_cluster(command: &Command) -> bool {
     match command {
         Command::Ca { action } => action.asks_a_cluster(),
@@ -101,7 +102,8 @@ fn asks_a_cluster(command: &Command) -> bool {
     }
 }
 
-/// One arm per family. Boxed, because a family's future holds everything any of its commands needs.
+/// Dispatches to a command group. The futures are boxed, because each is as large as its largest
+/// subcommand.
 async fn run(context: &Context, command: Command) -> Result<Exit, Failure> {
     match command {
         Command::Topic { action } => Box::pin(topic::run(context, action)).await,
@@ -135,7 +137,7 @@ async fn run(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Dev { action } => Box::pin(dev::run(context, action)).await,
         Command::Completion(options) => completion::run(context, options),
         Command::Ca { action } => Box::pin(ca::run(context, action)).await,
-        // Blocks on a disk; nothing else runs.
+        // This blocks on disk I/O, which is harmless because no other task is running.
         Command::Debug { action } => logctl_records::debug(context, action),
     }
 }

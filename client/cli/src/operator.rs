@@ -1,10 +1,10 @@
-//! Asks the administration service that every broker has on its broker-to-broker port.
+//! The client of the gRPC admin API that every broker serves on its inter-broker port.
 //!
-//! Promise: the first broker that answers is asked, and one that hangs holds nobody up; every question ends
-//! within its deadline; a failure says what was asked, whom, and what to do.
-//! Invariant: an order is sent once. A broker that was lost is replaced before the next question only.
+//! It uses the first broker that responds, so a hung broker causes no delay. Every call has a
+//! timeout, and an error says which request failed, at which broker, and what to do.
 //!
-//! Not here: what is asked, which each command decides.
+//! Invariant: a request is sent only once. After a lost connection, only the next call connects to
+//! another broker.
 
 use std::error::Error;
 use std::future::Future;
@@ -36,13 +36,15 @@ use tonic::{Code, Response, Status};
 use crate::connect_error::{self, ConnectError, ConnectErrorKind};
 use crate::discovery::Discovery;
 
-/// A list of all partitions of a large cluster.
+/// Enough for the list of all partitions of a large cluster.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// While something is watched, a broker that does not answer is soon replaced by another.
+/// The request timeout while polling, so that a broker that does not respond is soon replaced by
+/// another.
 const WATCHED_WITHIN: Duration = Duration::from_secs(10);
 
-/// For a status that is only a part of another command's output. Longer than a broker waits for its peers.
+/// The timeout for a status that is only a part of another command's output. Longer than a broker
+/// waits for its peers.
 pub const OPTIONAL_STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 pub const STATUS_UNKNOWN: &str = "the status is unknown, because a broker did not respond in time";
 
@@ -71,21 +73,21 @@ fn admin_client(channel: Channel) -> Client {
     AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
-/// A way to ask the service. It connects when it is first used.
+/// A client of the admin API. It connects on first use.
 #[derive(Debug)]
 pub struct Operator {
     addresses: Vec<String>,
-    /// Finds brokers while there are no addresses.
+    /// Discovers a broker if `addresses` is empty.
     discovery: Option<Discovery>,
     timeout: Duration,
     tls: Option<Tls>,
     connected: Option<(String, Channel)>,
 }
 
-/// Why a question has no answer.
+/// A failed call to the admin API.
 #[derive(Debug)]
 pub struct Refused {
-    /// What the service said; absent if nobody answered.
+    /// The gRPC status code. `None` if no broker responded.
     pub code: Option<Code>,
     failure: Failure,
 }
@@ -96,7 +98,7 @@ impl From<Refused> for Failure {
     }
 }
 
-/// Lets [`crate::watch::until_over`] continue past a broker that is starting or stopping.
+/// Lets [`crate::watch::poll_until_done`] continue past a broker that is starting or stopping.
 pub fn retry_unavailable(refused: Refused) -> Failure {
     match (refused.code, refused.into()) {
         (Some(Code::Unavailable), Failure::Told { message, .. }) => {
@@ -122,7 +124,7 @@ impl Operator {
         }
     }
 
-    /// Asks at these addresses only.
+    /// Creates a client for these addresses, without discovery.
     pub fn at(addresses: Vec<String>, timeout: Duration, tls: Option<Tls>) -> Operator {
         Operator {
             addresses,
@@ -133,12 +135,13 @@ impl Operator {
         }
     }
 
-    /// From now on many questions share one time limit, and none may use it up.
+    /// Shortens the request timeout for a polling loop, so that one request cannot use up the
+    /// loop's time limit.
     pub fn watching(&mut self) {
         self.timeout = self.timeout.min(WATCHED_WITHIN);
     }
 
-    /// Others who may be asked if those that the user named are gone.
+    /// Adds these brokers' addresses, for use when those that the user named are gone.
     pub fn learn(&mut self, brokers: &[api::Broker]) {
         for broker in brokers {
             if !self.addresses.contains(&broker.rpc_address) {
@@ -147,7 +150,7 @@ impl Operator {
         }
     }
 
-    /// Asks once. `what` begins the sentence that says why it failed.
+    /// Makes one call, without retries. `what` is the subject of the error message.
     pub async fn ask<T, F>(
         &mut self,
         what: &str,
@@ -160,7 +163,8 @@ impl Operator {
             .await
     }
 
-    /// As [`ask`](Operator::ask), for the service that manages buckets and access keys.
+    /// Like [`call_admin`](OperatorClient::call_admin), for the service that manages buckets and
+    /// access keys.
     pub async fn ask_s3<T, F>(
         &mut self,
         what: &str,
@@ -172,7 +176,7 @@ impl Operator {
         self.ask_s3_within(what, self.timeout, call).await
     }
 
-    /// As [`ask_s3`](Operator::ask_s3), with a time limit of its own.
+    /// Like [`call_s3`](OperatorClient::call_s3), with its own timeout.
     pub async fn ask_s3_within<T, F>(
         &mut self,
         what: &str,
@@ -188,7 +192,8 @@ impl Operator {
             .await
     }
 
-    /// As [`ask`](Operator::ask), for the backup service. `timeout` replaces the usual time limit.
+    /// Like [`call_admin`](OperatorClient::call_admin), for the backup service. `timeout` replaces
+    /// the default timeout.
     pub async fn ask_backup<T, F>(
         &mut self,
         what: &str,
@@ -205,7 +210,7 @@ impl Operator {
             .await
     }
 
-    /// As [`ask_backup`](Operator::ask_backup), for the mirror service.
+    /// Like [`call_backup`](OperatorClient::call_backup), for the mirror service.
     pub async fn ask_mirror<T, F>(
         &mut self,
         what: &str,
@@ -290,7 +295,7 @@ impl Operator {
             .admin())
     }
 
-    /// All of a topic, or of all topics.
+    /// Lists the partitions of one topic, or of all topics.
     pub async fn partitions(
         &mut self,
         topic: Option<&str>,
@@ -304,7 +309,7 @@ impl Operator {
         .await
     }
 
-    /// The first that answers; why none does, if none does.
+    /// Connects to the first broker that responds. If none does, the error has the reason for each.
     async fn connect(&mut self) -> Result<(String, Channel), Refused> {
         if let (Some(discovery), true) = (&mut self.discovery, self.addresses.is_empty()) {
             let found = discovery.find(self.timeout).await;
@@ -403,7 +408,7 @@ async fn requires_certificate(tls: &Tls, address: &str, timeout: Duration) -> bo
     )
 }
 
-/// Gives gRPC connections with our TLS.
+/// A gRPC connector that uses the client library's TLS.
 struct Secure {
     tls: Tls,
     timeout: Duration,
@@ -435,7 +440,7 @@ impl Service<Uri> for Secure {
     }
 }
 
-/// Transport errors say "transport error"; what they come from says more.
+/// The innermost cause of an error. Tonic's own message is only "transport error".
 fn root(error: &dyn Error) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
@@ -539,7 +544,8 @@ mod tests {
 
     #[tokio::test]
     async fn everyone_who_was_asked_in_vain_is_named() {
-        // Bound, so that nobody else answers there, and not listening.
+        // The sockets are bound, so that no other process can use the ports, but they do not
+        // listen.
         let sockets = [(); 2].map(|()| tokio::net::TcpSocket::new_v4().unwrap());
         let addresses = sockets.each_ref().map(|socket| {
             socket.bind(([127, 0, 0, 1], 0).into()).unwrap();

@@ -17,7 +17,7 @@ pub struct PlacementWarning {
     pub topic: Option<String>,
     pub node: Option<i32>,
     pub partitions: u32,
-    /// The controller leaves it to an operator.
+    /// Whether an operator must fix it, because the controller will not.
     pub manual: bool,
     pub detail: String,
 }

@@ -68,7 +68,7 @@ impl Whose {
     }
 }
 
-/// An address in the spelling that brokers list it in.
+/// Parses an IP address into the canonical form in which brokers list it, or `*`.
 fn ip_or_default(text: &str) -> Result<String, &'static str> {
     match text.parse::<IpAddr>() {
         Ok(ip) => Ok(ip.to_canonical().to_string()),

@@ -1,6 +1,6 @@
-//! `logctl txn`: which transactions are open and since when, and the end of one whose program does not end it.
+//! `logctl txn`: lists and describes transactions, and aborts one that its producer has left open.
 //!
-//! Promise: nothing is aborted before the user has seen what it is and said yes, or has given `--yes`.
+//! Nothing is aborted until the user has seen the transaction and confirmed, or has passed `--yes`.
 
 use std::time::Duration;
 
@@ -217,7 +217,8 @@ async fn find(admin: &Admin, id: &str) -> Result<TransactionDescription, Failure
     }
 }
 
-/// Whether there is a transaction to abort. One that is being committed will be, whatever anybody wants.
+/// Whether there is a transaction to abort. Fails if it is being committed, because that cannot be
+/// stopped.
 fn is_open(found: &TransactionDescription) -> Result<bool, Failure> {
     if found.state != "PrepareCommit" {
         return Ok(found.open_since.is_some());
@@ -266,7 +267,7 @@ async fn abort(context: &Context, options: Abort) -> Result<Exit, Failure> {
     let look = format!("logctl txn describe {id}");
     let what = format!("transactional id {id:?}");
     Interruptible::new().run(&what, &look, change).await?;
-    // It was aborted, unless its program was a moment faster: then it is committed.
+    // The transaction was aborted, unless its producer committed it just before.
     let note = "the transaction has ended; its producer is fenced until it restarts";
     context.out.note(note);
     report("fenced")

@@ -1,6 +1,5 @@
-//! What is said of a wrong command line, beyond what clap says.
-//!
-//! Promise: nothing is proposed that nobody meant. Not here: the options themselves ([`crate::cli`]).
+//! Improves clap's error messages and help output, and removes its misleading suggestions. The
+//! options themselves are in [`crate::cli`].
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -13,7 +12,7 @@ use logctl_common::context::GLOBAL_HEADING;
 /// Parses a command line.
 ///
 /// # Errors
-/// With what to print, also if it is help that was asked for.
+/// The error holds the text to print. A request for help is also returned as an error.
 pub fn parsed(command: Command, line: impl Iterator<Item = OsString>) -> Result<ArgMatches, Error> {
     let line: Vec<OsString> = line.collect();
     let command = match is_width_known() {
@@ -74,7 +73,8 @@ fn with_replacement_tip(mut error: Error) -> Error {
     error
 }
 
-/// Lists a subcommand's own options, then those of its family, and only refers to the global ones.
+/// Lists a subcommand's own options, then those of its command group, and only refers to the global
+/// ones.
 fn with_brief_help(command: Command) -> Command {
     /// Clap puts `--help` at 999.
     const AFTER_OWN_OPTIONS: usize = 998;
@@ -95,8 +95,9 @@ fn is_width_known() -> bool {
     std::io::stdout().is_terminal() || std::env::var_os("COLUMNS").is_some()
 }
 
-/// clap's usage line has every option that has a value, so one with a value from the environment looks as if it were
-/// required. The error is the same without the environment, unless that is what was wrong.
+/// Parses again without environment variables. Clap's usage line lists every option that has a
+/// value, so one that is set by the environment looks required. The new error is used only if it
+/// has the same kind, because the environment may have been the cause.
 fn typed_alone(error: Error, command: Command, line: &[OsString]) -> Error {
     let without = without_variables(command).try_get_matches_from(line);
     match without {
@@ -110,7 +111,8 @@ fn without_variables(command: Command) -> Command {
     command.mut_subcommands(without_variables)
 }
 
-/// Every word is like some name of one letter: they are for those who know them.
+/// Removes one-letter aliases from the suggestions, because clap finds almost any word similar to
+/// one of them.
 fn without_aliases(mut error: Error) -> Error {
     const KIND: ContextKind = ContextKind::SuggestedSubcommand;
     let Some(ContextValue::Strings(names)) = error.get(KIND) else {
@@ -122,7 +124,7 @@ fn without_aliases(mut error: Error) -> Error {
         .cloned()
         .collect();
     if names.is_empty() {
-        // Both leave an empty line, even without a word.
+        // Either context prints a blank line even when it is empty.
         error.remove(KIND);
         if matches!(error.get(ContextKind::Suggested), Some(ContextValue::StyledStrs(tips)) if tips.is_empty())
         {

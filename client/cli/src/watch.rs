@@ -1,9 +1,7 @@
-//! Waits for something that goes on in the cluster, and says how far it is.
+//! Polls an operation that runs in the cluster, and reports its progress.
 //!
-//! Promise: a wait ends when it is over, when its time is up, or when somebody interrupts it; brokers that do
-//! not answer meanwhile do not end it. Progress goes to stderr, once per change.
-//!
-//! Not here: what is waited for.
+//! A wait ends when the operation is done, at the timeout, or on an interrupt. Brokers that are
+//! temporarily unreachable do not end it. Progress goes to stderr, once per change.
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,22 +12,22 @@ use logctl_common::signals::{Signals, reader_gone};
 use logd_client_core::ErrorCode;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Often enough for somebody who watches.
+/// Short enough for a user who watches the progress.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// Between two looks of somebody who only watches.
+/// The interval between two polls of [`print_changes`].
 pub const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
 
-/// What a look has shown.
+/// The result of one poll.
 #[derive(Debug)]
 pub enum Step<T> {
     Over(T),
-    /// How far it is.
+    /// Not done yet, with a progress message.
     Going(String),
 }
 
 /// # Errors
-/// If it is not over in time, if it was interrupted, or if a look says that it will never be over.
+/// On a timeout, on an interrupt, or if a poll fails with an error that waiting cannot resolve.
 pub async fn until_over<T>(
     out: Out,
     what: &str,
@@ -77,8 +75,8 @@ async fn looking<T>(
     }
 }
 
-/// Shows something whenever it has changed, until it is interrupted or nobody reads any more. Brokers that are away
-/// for a moment do not end it, unless none has ever answered.
+/// Prints a value whenever it changes, until the user interrupts or stdout is closed. Temporarily
+/// unreachable brokers do not end it, unless no poll has succeeded yet.
 pub async fn changes<T: PartialEq>(
     out: Out,
     look: impl AsyncFnMut() -> Result<T, Failure>,

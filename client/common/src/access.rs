@@ -1,9 +1,8 @@
-//! Whom this command trusts, and who it says it is: certificates, a user, and profiles that name both.
+//! The TLS and SASL settings of a command, from flags, environment variables and profiles, in that
+//! order of precedence.
 //!
-//! Promise: a password comes from a file or from the terminal, where nobody sees it. It is no argument, which everybody
-//! on the machine could read. What the command line says counts more than the environment, and that more than a profile.
-//!
-//! Not here: TLS and logins themselves, which are the library's.
+//! A password comes from a file or from the terminal. It is never an argument, which every user of
+//! the machine could read.
 
 use std::path::PathBuf;
 
@@ -54,7 +53,7 @@ pub struct Options {
     command_config: Option<PathBuf>,
 }
 
-/// What every connection to a broker needs.
+/// The TLS and SASL settings that every connection to a broker uses.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     pub tls: Option<Tls>,
@@ -64,7 +63,7 @@ pub struct Access {
 }
 
 impl Options {
-    /// The profile that was asked for, or an empty one.
+    /// The selected profile, or an empty one.
     pub fn profile(&self) -> Result<Profile, Failure> {
         match &self.profile {
             Some(name) => Profile::read(name),

@@ -1,4 +1,4 @@
-//! Values of options, from text. Pure; every refusal says what would have been accepted.
+//! Parsers for the values of command-line options. Each error says what would have been accepted.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,23 +10,23 @@ use logd_client_tools::display::config_value;
 use logd_client_tools::properties::{KAFKA_PORT, address};
 use logd_properties::units::parse_timeout;
 
-/// Who is asked if the user names nobody.
+/// The default bootstrap server.
 pub const BROKER: &str = "127.0.0.1:9092";
 
-/// Where a broker on this machine answers operators unless it was told otherwise.
+/// The default address of the operator's gRPC service.
 pub const OPERATORS: &str = "127.0.0.1:9645";
 
-/// Where brokers speak to each other, and to operators.
+/// The port for inter-broker and operator requests.
 const RPC_PORT: u16 = 9645;
 
 const ZOOKEEPER_PORT: u16 = 2181;
 
-/// Where a broker serves clients: `host`, `host:port`, `1.2.3.4:port`, `[::1]:port`.
+/// Parses a broker's Kafka address: `host`, `host:port`, `1.2.3.4:port`, `[::1]:port`.
 pub fn broker(text: &str) -> Result<String, String> {
     address(text, KAFKA_PORT)
 }
 
-/// Where a broker serves operators.
+/// Parses the address of a broker's gRPC port.
 pub fn rpc(text: &str) -> Result<String, String> {
     address(text, RPC_PORT)
 }
@@ -92,7 +92,7 @@ impl fmt::Display for PartitionName {
     }
 }
 
-/// A name of a topic has no slash.
+/// Parses `topic/partition`. A topic name cannot contain a slash.
 pub fn partition(text: &str) -> Result<PartitionName, String> {
     const EXPECTED: &str = "expected TOPIC/PARTITION, such as orders/0";
     let (topic, number) = text.split_once('/').ok_or(EXPECTED)?;

@@ -1,16 +1,16 @@
-//! Asks before something is gone.
+//! Asks for confirmation before a destructive action.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use crate::failure::Failure;
 
-/// What most commands ask.
+/// The question that most commands ask.
 pub const DELETE: &str = "Delete permanently?";
 
-/// A script has nobody to ask: it says yes beforehand.
+/// Checks that `--yes` was given or that stdin is a terminal.
 ///
 /// # Errors
-/// Wrong usage, if there is neither.
+/// Returns a usage error otherwise.
 pub fn must_be_able_to_ask(yes: bool, what: &str) -> Result<(), Failure> {
     if yes || io::stdin().is_terminal() {
         return Ok(());
@@ -21,7 +21,7 @@ pub fn must_be_able_to_ask(yes: bool, what: &str) -> Result<(), Failure> {
     Err(failure.hint("pass --yes to confirm"))
 }
 
-/// Shows what it is about. The question goes to stderr: stdout is for data.
+/// Prints `summary` and asks `question`, on stderr because stdout is for data.
 ///
 /// # Errors
 /// If the terminal is gone.

@@ -1,4 +1,4 @@
-//! What every command starts from: who to ask, how long to wait, where to print.
+//! The context of every command: the brokers to contact, the timeouts and the output format.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::profile::S3Profile;
 
 pub const GLOBAL_HEADING: &str = "Global options";
 
-/// Somebody watches: ten seconds without an answer are long.
+/// The default timeout. It is short because a user is usually waiting.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whoever takes longer for an answer hangs.
+/// A broker that takes longer to respond is presumed to hang.
 const ANSWER: Duration = Duration::from_secs(5);
 
 /// Records may queue behind many others before they are stored.
@@ -76,7 +76,7 @@ pub enum Output {
 #[derive(Debug)]
 pub struct Context {
     pub brokers: Vec<String>,
-    /// Where operators are answered, if the user's profile says so.
+    /// The gRPC addresses in the user's profile.
     pub rpc: Vec<String>,
     /// The ZooKeeper listeners in the user's profile.
     pub zookeeper: Vec<String>,
@@ -85,7 +85,7 @@ pub struct Context {
     pub access: Access,
     asked: access::Options,
     pub out: Out,
-    /// Records as CSV, whatever `out` says.
+    /// Whether records are printed as CSV, regardless of the format in `out`.
     pub csv: bool,
     timeout: Option<Duration>,
 }
@@ -128,10 +128,11 @@ impl Context {
         }
     }
 
-    /// For commands that speak to the user's cluster: finds out where it is, whom to trust and who asks.
+    /// Resolves the broker addresses, TLS settings and credentials, for commands that contact a
+    /// cluster.
     ///
     /// # Errors
-    /// If a file that was named is missing or not what it should be.
+    /// Fails if a named file is missing or invalid.
     pub fn prepare(&mut self) -> Result<(), Failure> {
         let profile = self.asked.profile()?;
         self.access = self.asked.open(&profile)?;
@@ -148,7 +149,7 @@ impl Context {
         Ok(())
     }
 
-    /// How long a question may take, with everything that is tried again.
+    /// How long a request may take, including retries.
     pub fn timeout(&self) -> Duration {
         self.timeout_or(TIMEOUT)
     }
@@ -158,7 +159,7 @@ impl Context {
         self.timeout.unwrap_or(usual)
     }
 
-    /// How long a record may wait to be stored.
+    /// The retry policy for produced records.
     pub fn store_policy(&self) -> RetryPolicy {
         RetryPolicy::until(self.timeout_or(STORE_TIMEOUT))
     }
@@ -168,13 +169,14 @@ impl Context {
         self.connect_within(self.timeout()).await
     }
 
-    /// As [`connect`](Context::connect), to store records. Brokers may take longer for those, and each that is sent again
-    /// too early may be stored twice.
+    /// Like [`connect`](Context::connect), with a longer timeout for producing. Brokers may take
+    /// longer to store records, and a record that is retried too early may be stored twice.
     pub async fn connect_to_store(&self) -> Result<Client, Failure> {
         self.connect_within(self.timeout_or(2 * TIMEOUT)).await
     }
 
-    /// A broker that hangs takes up half of the time: the other half is for the one that takes its place.
+    /// A request gets half of `limit`, which leaves the other half for another broker if the first
+    /// one hangs.
     async fn connect_within(&self, limit: Duration) -> Result<Client, Failure> {
         let answer = self.timeout().min(ANSWER.max(limit / 2));
         let client = self.builder().request_timeout(answer);
@@ -182,8 +184,8 @@ impl Context {
         Ok(client.retry(retry).connect().await?)
     }
 
-    /// For commands with one question: nothing is asked before it, and nothing is tried again, so
-    /// that a wrong address shows at once.
+    /// A client for commands that send one request. It sends nothing beforehand and never retries,
+    /// so a wrong address fails at once.
     pub fn for_one_question(&self) -> Client {
         self.builder()
             .retry(RetryPolicy::until(Duration::ZERO))

@@ -1,7 +1,8 @@
 //! The SASL credentials of a command: a user with a password, a token file, or an OAuth client.
 //!
-//! Promise: a secret comes from a file or the terminal, never from an argument, which everybody on the machine could read.
-//! Flags and environment variables that name one kind of credentials replace the profile's other kinds.
+//! A secret comes from a file or the terminal, never from an argument, which every user of the
+//! machine could read. Flags and environment variables that name one kind of credentials replace
+//! the profile's other kinds.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +14,8 @@ use crate::failure::Failure;
 use crate::password;
 use crate::profile::Profile;
 
-/// What clap calls `--user`. A command's own field of the same name would be filled from it, without a word.
+/// The clap ID of `--user`. With the ID `user`, clap would silently fill a command's own field of
+/// that name.
 pub const USER: &str = "access-user";
 
 #[derive(Clone, Debug, Default, Args)]
@@ -149,7 +151,7 @@ impl Options {
             })?),
             (mechanism, _) => mechanism,
         };
-        // The profile's password is that of the profile's user.
+        // The profile's password file applies only to the profile's user.
         let profiles = profile.password_file.as_ref();
         let profiles = profiles.filter(|_| profile.user.as_deref() == Some(user));
         let password = || match self.password_file.as_ref().or(profiles) {

@@ -46,8 +46,8 @@ pub async fn broker_configs(kafka: &Client, name: &str) -> Result<Vec<(String, S
     }
 }
 
-/// A broker that listens on all addresses of its machine, and was not told which of them others use, names none: then
-/// its clients' one is right.
+/// Replaces a wildcard host in a reported address with the host of the broker's Kafka address. A
+/// broker reports a wildcard if it listens on all interfaces and has no advertised address.
 pub fn from_here(told: &str, clients: &str) -> String {
     let everywhere = told.parse::<SocketAddr>().ok();
     let everywhere = everywhere.filter(|address| address.ip().is_unspecified());

@@ -1,9 +1,7 @@
-//! What went wrong, as a user reads it and as a script tests it.
+//! The errors of `logctl`, which [`crate::output`] prints.
 //!
-//! Promise: one line that says what and where, with Kafka's code kept by name and number; a hint that
-//! says what to do where we know; one exit code per kind of failure.
-//!
-//! Not here: printing ([`crate::output`]).
+//! Each has a one-line message with the name and number of Kafka's error code, a hint if a remedy
+//! is known, and an exit code for its kind.
 
 use std::error::Error as _;
 use std::io;
@@ -15,17 +13,17 @@ use logd_client_core::error::{
 };
 use logd_client_tools::properties::SettingsError;
 
-/// How the process ends.
+/// The exit status of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     Done,
-    /// Failed, or a part of it did.
+    /// The command failed, entirely or in part.
     Failed,
     Usage,
     NotFound,
-    /// Nobody answered, or not in time.
+    /// No broker responded in time.
     Unreachable,
-    /// What was checked is damaged.
+    /// A check found damage.
     CheckFailed,
     /// SIGINT.
     Interrupted,
@@ -51,7 +49,7 @@ impl Exit {
     }
 }
 
-/// Why a command, or one item of it, did not do what it should.
+/// Why a command, or one of its items, failed.
 #[derive(Clone, Debug)]
 pub enum Failure {
     Told {
@@ -82,7 +80,7 @@ impl Failure {
         Failure::new(Exit::NotFound, message)
     }
 
-    /// What to do about it. Replaces an earlier hint: the caller knows more.
+    /// Sets the suggested remedy. It replaces an earlier hint, because the caller knows more.
     #[must_use]
     pub fn hint(mut self, text: impl Into<String>) -> Failure {
         if let Failure::Told { hint, .. } = &mut self {
@@ -103,7 +101,7 @@ impl Failure {
         }
     }
 
-    /// Something on this machine, such as a file.
+    /// A local I/O error, such as that of a file.
     pub fn io(what: &str, error: &io::Error) -> Failure {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Failure::ClosedPipe,
@@ -119,7 +117,7 @@ impl Failure {
             Some(code) => exit_of(code),
             None => Exit::Failed,
         };
-        // Brokers that want TLS say nothing to who has none.
+        // A broker that requires TLS closes a plaintext connection without a response.
         let hung_up = |why: &String| why.contains(" closed: ");
         let hint = match request {
             Some(RequestError::Closed { .. }) => Some(HUNG_UP),
@@ -317,7 +315,7 @@ impl From<SendError> for Failure {
     }
 }
 
-/// The outcome of a command on several names.
+/// Combines the results of a command's items into one exit status.
 #[derive(Debug, Default)]
 pub struct Tally {
     done: usize,
@@ -333,7 +331,8 @@ impl Tally {
         self.failed.push(exit);
     }
 
-    /// The kind of failure if there was only one, plain failure otherwise.
+    /// If all items failed in the same way, their exit status. Any other failure gives
+    /// `Exit::Failed`.
     pub fn exit(&self) -> Exit {
         match self.failed.split_first() {
             None => Exit::Done,

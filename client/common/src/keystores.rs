@@ -33,7 +33,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Reads the files. `trusted` is the path of `--tls`.
+    /// Reads the files. `ca_path` is the value of `--tls`.
     pub fn open(&self, trusted: Option<&Path>) -> Result<Option<Tls>, Failure> {
         let Some(trusted) = trusted else {
             let files = [

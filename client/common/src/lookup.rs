@@ -1,14 +1,14 @@
-//! Finds what a user names, and says what they may have meant instead.
+//! Looks up the topics and partitions that a user names, and suggests corrections for typos.
 
 use logd_client_core::error::{AdminError, MetadataError};
 use logd_client_core::{Admin, TopicInfo};
 
 use crate::failure::Failure;
 
-/// Below it two names have too little in common to be a typing mistake.
+/// Names that are less similar than this are not taken for typos.
 const ALIKE_MIN: f64 = 0.8;
 
-/// A topic that must be there.
+/// Describes a topic, or fails with a hint if it does not exist.
 pub async fn topic(admin: &Admin, name: &str) -> Result<TopicInfo, Failure> {
     match admin.describe_topic(name).await {
         Err(AdminError::Metadata(error @ MetadataError::UnknownTopic { .. })) => {
@@ -19,9 +19,9 @@ pub async fn topic(admin: &Admin, name: &str) -> Result<TopicInfo, Failure> {
     }
 }
 
-/// What to say about a topic that is not there.
+/// The hint for a topic that does not exist.
 pub async fn topic_hint(admin: &Admin, name: &str) -> String {
-    // Without a list the general advice is still true.
+    // If the topics cannot be listed, the general hint still applies.
     let topics = admin.list_topics().await.unwrap_or_default();
     match nearest(name, topics.iter().map(|topic| topic.name.as_str())) {
         Some(meant) => format!("did you mean {meant:?}?"),
@@ -48,7 +48,7 @@ pub fn most_similar<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Opt
     (best.0 >= ALIKE_MIN).then_some(best.1)
 }
 
-/// Whether a topic has a partition.
+/// Fails if the topic lacks this partition.
 pub fn partition(topic: &TopicInfo, partition: i32) -> Result<(), Failure> {
     if topic
         .partitions

@@ -1,10 +1,9 @@
 //! Output: data to stdout as a table or as JSON, everything else to stderr.
 //!
-//! Promise: tables have UPPERCASE headers, no boxes, and `-` for what is absent; no byte of a name can
-//! control the terminal. JSON has snake_case names and raw numbers, and only grows. Scripts read piped tables by
-//! position, so a released column is never moved or hidden, and a new one goes at the end.
-//!
-//! Not here: what the tables say, which each command decides.
+//! Tables have uppercase headers, no borders, and `-` for absent values. Control characters in
+//! names are escaped. JSON has snake_case names and raw numbers, and its fields are never removed.
+//! Scripts read piped tables by position, so a released column is never moved or hidden, and a new
+//! one goes at the end.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
@@ -43,17 +42,18 @@ pub enum Format {
     Json,
 }
 
-/// Something that a command shows.
+/// A command's result, which can be printed as a table or as JSON.
 pub trait Shown: Serialize {
     fn table(&self) -> String;
 
-    /// The word for what is not well: on terminals it is red where a cell holds it alone.
+    /// A word that marks a problem. On a terminal, cells that consist of this word are red.
     fn alarm(&self) -> Option<&'static str> {
         None
     }
 }
 
-/// Whether colours may go there: never into pipes and files, and not if the user wants none (no-color.org).
+/// Whether to use colours on this stream: only on a terminal, and not with `NO_COLOR`
+/// (no-color.org).
 pub fn has_colours(stream: &impl IsTerminal) -> bool {
     let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
@@ -64,12 +64,13 @@ fn red(text: &str) -> String {
     format!("\u{1b}[1;31m{text}\u{1b}[0m")
 }
 
-/// Between two cells there are two spaces, and no cell begins or ends with one.
+/// Colours the cells that equal `word`. Cells are separated by two spaces, and none begins or ends
+/// with a space.
 fn alarmed(table: &str, alarm: &str) -> String {
     table.replace(&format!("  {alarm}  "), &format!("  {}  ", red(alarm)))
 }
 
-/// Both ways out.
+/// Prints data to stdout and messages to stderr.
 #[derive(Clone, Copy, Debug)]
 pub struct Out {
     pub format: Format,
@@ -77,7 +78,7 @@ pub struct Out {
 }
 
 impl Out {
-    /// Data.
+    /// Prints a result to stdout, in the selected format.
     pub fn show(self, shown: &impl Shown) -> Result<(), Failure> {
         let text = match self.format {
             Format::Table => match shown.alarm().filter(|_| has_colours(&io::stdout())) {
@@ -104,21 +105,21 @@ impl Out {
         }
     }
 
-    /// Data that is bytes already.
+    /// Writes raw bytes to stdout.
     pub fn data(self, bytes: &[u8]) -> Result<(), Failure> {
         let mut stdout = io::stdout().lock();
         let written = stdout.write_all(bytes).and_then(|()| stdout.flush());
         written.map_err(|error| Failure::io("cannot write to stdout", &error))
     }
 
-    /// A remark, unless `--quiet` was given.
+    /// Prints a note to stderr, unless `--quiet` was given.
     pub fn note(self, text: &str) {
         if !self.quiet {
             say("", text);
         }
     }
 
-    /// An error, and how it ends the process.
+    /// Prints an error, and returns its exit status.
     pub fn fail(self, failure: &Failure) -> Exit {
         if let Failure::Told { message, hint, .. } = failure {
             let error = match has_colours(&io::stderr()) {
@@ -133,14 +134,14 @@ impl Out {
         failure.exit()
     }
 
-    /// Whether somebody watches stderr, for progress.
+    /// Whether progress should be shown on stderr.
     pub fn is_watched(self) -> bool {
         !self.quiet && io::stderr().is_terminal()
     }
 }
 
-/// A stderr that nobody reads is no reason to stop. The head is ours and may have colours; the text may have names of
-/// others.
+/// Prints to stderr, and ignores write errors. `prefix` may contain colours. `text` is escaped,
+/// because it may contain untrusted names.
 fn say(head: &str, text: &str) {
     let lines: Vec<String> = text.split('\n').map(escaped).collect();
     writeln!(io::stderr(), "{head}{}", lines.join("\n")).ok();
@@ -155,7 +156,7 @@ macro_rules! json_fields {
 }
 pub use json_fields;
 
-/// Indented, for readers; JSON processors do not mind.
+/// Serializes a value as indented JSON.
 pub fn json(value: &impl Serialize) -> Result<String, Failure> {
     let json = serde_json::to_string_pretty(value)
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot write JSON: {error}")))?;
@@ -168,7 +169,7 @@ pub fn json(value: &impl Serialize) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(&escaped).into_owned())
 }
 
-/// Rows under headers. A header that begins with `>` has its column of numbers on the right.
+/// A table under construction. A header that begins with `>` has a right-aligned column.
 #[derive(Debug)]
 pub struct Table {
     headers: Vec<&'static str>,
@@ -252,7 +253,7 @@ pub fn escaped(text: &str) -> String {
     plain
 }
 
-/// What is there, or `-`.
+/// The value, or `-` if there is none.
 pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

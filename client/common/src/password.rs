@@ -1,6 +1,7 @@
-//! Passwords, from files and from people.
+//! Reads passwords from files and from the terminal.
 //!
-//! Promise: what is typed is not shown, and the terminal is as before afterwards, also after Ctrl-C.
+//! Typed characters are not echoed, and the terminal's mode is restored afterwards, also after
+//! Ctrl-C.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -13,10 +14,10 @@ use rustix::termios::{
 
 use crate::failure::{Exit, Failure};
 
-/// Longer lines than this are not typed.
+/// The longest line that is read from the terminal.
 const TYPED_BYTES_MAX: usize = 4096;
 
-/// A file's first line, without its end.
+/// Reads a file's first line, without the line ending.
 pub fn from_file(path: &Path) -> Result<Vec<u8>, Failure> {
     let name = path.display();
     let line = Secret::read(path)
@@ -29,7 +30,8 @@ pub fn from_file(path: &Path) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// What somebody types at the terminal, wherever stdin comes from. `alternative` is the option for scripts.
+/// Prompts for a password on the terminal, even if stdin is redirected. `alternative` is the option
+/// for scripts.
 pub fn asked(user: &str, alternative: &str) -> Result<Vec<u8>, Failure> {
     let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty");
     let terminal = terminal.map_err(|_| {
@@ -46,8 +48,8 @@ pub fn asked(user: &str, alternative: &str) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// One line without echo; `None` after Ctrl-C, which ends a line here and not the process: that would leave the terminal
-/// silent.
+/// Reads one line without echo, or `None` after Ctrl-C. Ctrl-C ends the line instead of the
+/// process, which would leave echo turned off.
 fn silently(mut terminal: File, question: &str) -> io::Result<Option<Vec<u8>>> {
     let before = tcgetattr(&terminal)?;
     let interrupt = before.special_codes[SpecialCodeIndex::VINTR];

@@ -1,4 +1,4 @@
-//! Clusters by name, from a file of the user's.
+//! Named connection settings, from the user's profiles file.
 //!
 //! ```toml
 //! [production]
@@ -14,7 +14,7 @@
 //! s3.secret_key_file = "~/.secrets/ann-s3"
 //! ```
 //!
-//! Promise: a misspelt name is an error that says which names there are.
+//! The error for an unknown profile lists the existing ones.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ use crate::failure::Failure;
 #[serde(default, deny_unknown_fields)]
 pub struct Profile {
     pub brokers: Vec<String>,
-    /// Where operators are answered.
+    /// The addresses of the operator's gRPC service.
     pub rpc: Vec<String>,
     pub zookeeper: Vec<String>,
     pub tls: Option<PathBuf>,
@@ -89,7 +89,7 @@ false => format!("no profile {name:?}; available profiles: {}", known.join(", ")
         })
     }
 
-    /// With ports and whole paths.
+    /// Validates the addresses, adds default ports, and resolves relative paths.
     fn checked(mut self, folder: &Path, home: &Path) -> Result<Profile, String> {
         for broker in &mut self.brokers {
             *broker = args::broker(broker).map_err(|why| format!("brokers: {broker:?}: {why}"))?;

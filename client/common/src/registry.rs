@@ -74,7 +74,7 @@ impl RegistryOptions {
     }
 }
 
-/// False also if the broker does not say.
+/// Whether the broker reports a schema registry port. False if the request fails.
 pub async fn has_registry_port(admin: &Admin, broker: i32) -> bool {
     let config = admin
         .broker_setting(broker, URL_CONFIG)

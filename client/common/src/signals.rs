@@ -1,6 +1,6 @@
-//! Reasons to end that come from outside: Ctrl-C, SIGTERM, a reader that went away.
+//! Detects Ctrl-C, SIGTERM and a closed stdout pipe.
 //!
-//! Promise: a signal that arrives while nobody waits is not lost.
+//! A signal that arrives between two waits is not lost.
 
 use crate::failure::Exit;
 
@@ -25,14 +25,15 @@ mod system {
 
     impl Signals {
         pub fn listen() -> Signals {
-            // Without a handler a signal does what it does anyway: end the process.
+            // If a handler cannot be installed, the signal keeps its default action and ends the
+            // process.
             Signals {
                 interrupt: signal(SignalKind::interrupt()).ok(),
                 terminate: signal(SignalKind::terminate()).ok(),
             }
         }
 
-        /// Resolves when somebody wants the command to end. Cancel safe.
+        /// Resolves at the next SIGINT or SIGTERM. Cancel safe.
         pub async fn next(&mut self) -> Exit {
             tokio::select! {
                 () = recv(&mut self.interrupt) => Exit::Interrupted,
@@ -52,10 +53,10 @@ mod system {
     /// would find out with the next one only, which may never come.
     pub async fn reader_gone() {
         let (gone, wait) = oneshot::channel();
-        // Polling blocks for ever as a rule; the process does not wait for the thread.
+        // The poll usually blocks forever, and the process does not wait for this thread.
         std::thread::spawn(move || {
             let stdout = std::io::stdout();
-            // No event asked for: errors are reported unasked.
+            // `poll` reports errors even if no event is requested.
             let mut watched = [PollFd::new(&stdout, PollFlags::empty())];
             while poll(&mut watched, None) == Err(Errno::INTR) {}
             if watched[0].revents().contains(PollFlags::ERR) {
@@ -89,7 +90,7 @@ mod system {
         }
     }
 
-    /// The next write finds out.
+    /// Never resolves on this platform, where the next write detects a closed pipe.
     pub async fn reader_gone() {
         pending().await
     }

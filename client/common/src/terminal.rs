@@ -1,15 +1,15 @@
-//! Bytes that users stored, as a terminal may show them. Pure.
+//! Escapes user data for display on a terminal. Pure.
 //!
-//! Promise: nothing but text, tabs and line ends comes through. A record must not clear the
-//! screen, hide what stands before it, or type for whoever reads it.
+//! Only text, tabs and newlines pass unchanged, so a record cannot clear the screen, hide earlier
+//! output or inject input.
 
 use std::io::Write;
 
-/// Appends bytes; control characters and what is not UTF-8 as escapes.
+/// Appends bytes, and escapes control characters and invalid UTF-8.
 pub fn escape(bytes: &[u8], to: &mut Vec<u8>) {
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
-            // A vector takes everything.
+            // Writing to a `Vec` cannot fail.
             match c.is_control() && !matches!(c, '\n' | '\t') {
                 true => write!(to, "{}", c.escape_default()).ok(),
                 false => write!(to, "{c}").ok(),
@@ -21,8 +21,8 @@ pub fn escape(bytes: &[u8], to: &mut Vec<u8>) {
     }
 }
 
-/// Appends a JSON text. Its writer escapes the control characters of ASCII but for DEL, and none
-/// beyond.
+/// Appends JSON text, and escapes DEL and the C1 controls, which the JSON serializer leaves
+/// unchanged.
 pub fn escape_json(json: &str, to: &mut Vec<u8>) {
     for c in json.chars() {
         match matches!(c, '\u{7f}'..='\u{9f}') {

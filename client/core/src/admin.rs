@@ -1,9 +1,8 @@
-//! Topics, groups and offsets: what an operator asks for.
+//! The admin client, with the basic operations on topics, groups and offsets. Changes to existing
+//! topics are in [`topics`].
 //!
-//! Promise: every answer is checked per topic or group; a code keeps the broker's own words.
-//! Retriable failures are repeated until the client's retry policy gives up.
-//!
-//! Not here: how answers are shown; topics that are changed ([`topics`]).
+//! Every response is checked for each topic or group, and errors keep the broker's message.
+//! Retriable failures are retried until the client's retry policy gives up.
 
 pub(crate) mod acls;
 pub(crate) mod group_descriptions;
@@ -103,7 +102,8 @@ impl NewTopic {
         self
     }
 
-    /// What was made, if a topic is as this one should become.
+    /// The creation result for an existing topic, if it has the requested partition count and
+    /// replication factor.
     fn made_as(&self, there: &TopicInfo) -> Option<CreatedTopic> {
         let partitions = i32::try_from(there.partitions.len()).ok()?;
         let replicas = there.partitions.first()?.replicas.len();
@@ -182,7 +182,8 @@ impl Admin {
     pub async fn describe_topic(&self, name: &str) -> Result<TopicInfo, AdminError> {
         let describe = || async {
             match self.cluster.topic_now(name).await {
-                // An operator who mistyped a name wants to know at once, not after the retries.
+                // An unknown topic is probably a typo, so it is reported at once instead of
+                // retried.
                 Err(MetadataError::UnknownTopic { topic }) => Ok(Err(topic)),
                 Err(error) => Err(AdminError::from(error)),
                 Ok(info) => Ok(Ok(TopicInfo::clone(&info))),
@@ -230,7 +231,7 @@ impl Admin {
         let Some(result) = response.topics.first() else {
             return Err(AdminError::Missing { subject });
         };
-        // An earlier attempt may have made it without saying so.
+        // An earlier attempt may have created the topic although its response was lost.
         if may_be_made && result.error_code == ErrorCode::TopicAlreadyExists.code() {
             let now = self.cluster.topic_now(&topic.name).await?;
             if let Some(made) = topic.made_as(&now) {
@@ -258,7 +259,7 @@ impl Admin {
         });
         let in_doubt = AtomicBool::new(false);
         let delete = || async {
-            // An earlier attempt may have deleted it without saying so.
+            // An earlier attempt may have deleted the topic although its response was lost.
             let may_be_gone = in_doubt.load(Ordering::Relaxed);
             let asked = self.ask_once(&request, cap::DELETE_TOPICS, &in_doubt);
             let response = asked.await?;
@@ -280,7 +281,8 @@ impl Admin {
         Err(MetadataError::UnknownTopic { topic }.into())
     }
 
-    /// Asks any broker. Notes in `in_doubt` if the answer is lost, though the broker may have done what was asked.
+    /// Sends a request to any broker. Sets `in_doubt` if the response is lost, because the broker
+    /// may have applied it.
     async fn ask_once<R: RequestResponsePair>(
         &self,
         request: &R,
@@ -321,7 +323,7 @@ impl Admin {
         Ok(found?.into_iter().map(|(offset, _)| offset).collect())
     }
 
-    /// Each with its leader epoch.
+    /// Returns each committed offset with its leader epoch.
     pub(crate) fn group_offsets_once<'a>(
         &'a self,
         id: &'a str,
@@ -370,7 +372,7 @@ impl Admin {
         })
     }
 
-    /// How long the broker may take; less than we are ready to wait for its answer.
+    /// The timeout for the broker, which is shorter than the client's wait for the response.
     fn timeout_ms(&self) -> i32 {
         let wait = self.cluster.settings.request_timeout;
         let ours = wait
@@ -380,7 +382,8 @@ impl Admin {
     }
 }
 
-/// Whether a change may take effect in spite of this error code. One that a quota has refused was never begun.
+/// Whether a change may take effect despite this error code. A change that a quota rejected was
+/// never started.
 fn may_be_applied(code: i16) -> bool {
     let code = ErrorCode::from_code(code);
     code.is_retriable() && code != ErrorCode::ThrottlingQuotaExceeded

@@ -1,10 +1,8 @@
-//! The cluster as this client sees it: who the brokers are, who leads what, and open connections.
+//! The client's metadata cache and connection pool.
 //!
-//! Promise: metadata is asked for once however many wait for it, and does not grow old; a closed connection is
-//! replaced on the next use; a retry never outlives its deadline. Metadata comes from more than one broker, and a
-//! partition's leader epoch falls only if the cluster's own has.
-//!
-//! Not here: what requests mean to producers and consumers.
+//! Concurrent callers share one metadata request, and cached metadata expires. A closed connection
+//! is replaced on its next use, and no retry outlives its deadline. Metadata comes from more than
+//! one broker, and a partition's leader epoch decreases only if the cluster's own has.
 
 mod broker;
 mod inquiry;
@@ -43,7 +41,7 @@ const LOG_TARGET: &str = "logd_client::cluster";
 pub(crate) mod cap {
     /// No restriction.
     pub const NEWEST: i16 = i16::MAX;
-    /// Beyond it topics go by id.
+    /// Later versions identify topics by ID.
     pub const PRODUCE: i16 = 12;
     pub const FETCH: i16 = 12;
     pub const OFFSET_COMMIT: i16 = 9;
@@ -53,16 +51,17 @@ pub(crate) mod cap {
     pub const OFFSET_COMMIT_BY_ID: i16 = 10;
     pub const OFFSET_FETCH: i16 = 7;
     pub const DELETE_TOPICS: i16 = 5;
-    /// Beyond it one request names several groups.
+    /// Later versions name several groups in one request.
     pub const FIND_COORDINATOR: i16 = 3;
-    /// Beyond it one request names several members.
+    /// Later versions name several members in one request.
     pub const LEAVE_GROUP: i16 = 2;
 }
 
-/// Answers come in the order of the requests, so requests that wait long get a connection of their own.
+/// What a connection is used for. Responses arrive in request order, so requests that wait long get
+/// their own connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
-    /// Short questions.
+    /// Requests that are answered promptly.
     General,
     /// Produce requests, whose order matters.
     Produce,
@@ -159,7 +158,8 @@ impl TopicInfo {
 /// How long a broker may take to connect before another is tried as well.
 const NEXT_AFTER: Duration = Duration::from_secs(1);
 
-/// How long a topic is used as it was: partitions may have been added to it. As in Kafka's own clients.
+/// How long a topic's metadata is cached, as in Kafka's own clients. Partitions may be added
+/// meanwhile.
 pub(crate) const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
 
 /// Enough for a new topic to reach every broker.
@@ -217,7 +217,8 @@ impl State {
                 .is_some_and(|open| open.is_slow())
     }
 
-    /// What is known of a response's topics, in the same form. With `changed_after`, only what is newer than that.
+    /// The cached metadata of a response's topics, as a response. With `changed_after`, only the
+    /// topics that changed since.
     fn known(&self, of: &MetadataResponse, changed_after: Option<Instant>) -> MetadataResponse {
         let topics = of.topics.iter().filter_map(|topic| {
             let known = self.topics.get(topic.name.as_ref()?.as_str())?;
@@ -231,11 +232,12 @@ impl State {
     }
 }
 
-/// A topic as a broker has described it.
+/// The cached metadata of a topic.
 #[derive(Debug)]
 struct Known {
     info: Arc<TopicInfo>,
-    /// Tells waiters whether the question that they wait to ask was answered meanwhile.
+    /// When the metadata was received. It tells a waiting caller that another one has refreshed it
+    /// meanwhile.
     since: Instant,
     /// When `info` last differed from the one before.
     changed: Instant,
@@ -307,8 +309,9 @@ impl Cluster {
         }
     }
 
-    /// An open connection to an address, dialled by one caller while others wait for it. If that fails, it fails for all of
-    /// them: behind an address that hangs each would wait for all before it.
+    /// Returns an open connection to an address. One caller connects while the others wait. A
+    /// failure is shared by all of them, because otherwise each would wait for all earlier attempts
+    /// to an address that hangs.
     pub async fn connection_to(
         &self,
         addr: &str,
@@ -353,8 +356,9 @@ impl Cluster {
         })
     }
 
-    /// Every address that may lead to a broker. Those to which a connection is open come first, but for brokers that seem to
-    /// hang: each question would wait for them again. Among equals, the one with the best view leads.
+    /// All known broker addresses, in order of preference. Brokers that seem to hang come last,
+    /// because each request would wait for them again. Open connections come before others, and
+    /// then the broker with the best view.
     fn addrs(&self) -> Vec<String> {
         let state = self.lock();
         let known = state.brokers.values().map(|b| broker_info(b).addr);
@@ -386,7 +390,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Asks any broker.
+    /// Sends a request to any broker.
     pub async fn ask_any<R: RequestResponsePair>(
         &self,
         request: &R,
@@ -398,7 +402,8 @@ impl Cluster {
             .await
     }
 
-    /// Asks what each broker can tell. One that hangs or has vanished holds nobody up: the next is asked, too.
+    /// Sends a request that any broker can answer. If one is slow or unreachable, the next is tried
+    /// in parallel.
     async fn ask_whoever<R: RequestResponsePair>(
         &self,
         request: &R,
@@ -422,7 +427,7 @@ impl Cluster {
         self.fetch_metadata(metadata_request(topics, false)).await
     }
 
-    /// Asks two brokers, and all of them if those contradict each other or what is known.
+    /// Queries two brokers, and all of them if those contradict each other or the cache.
     fn fetch_metadata(
         &self,
         request: MetadataRequest,
@@ -443,7 +448,7 @@ impl Cluster {
         })
     }
 
-    /// The metadata that all brokers have together, and the brokers whose part is missing.
+    /// The merged metadata of all brokers, and the brokers that did not respond.
     pub fn metadata_of_all<'a>(
         &'a self,
         topics: Option<&'a [&'a str]>,
@@ -459,7 +464,7 @@ impl Cluster {
         })
     }
 
-    /// Gets the first response.
+    /// Starts a query, and waits for its first response.
     async fn inquire(&self, request: MetadataRequest) -> Result<Inquiry<'_>, RequestError> {
         let began = Instant::now();
         let (connection, response) = self.ask_whoever(&request, cap::NEWEST).await?;
@@ -467,7 +472,8 @@ impl Cluster {
         Ok(Inquiry::new(self, request, first, began.elapsed()))
     }
 
-    /// Stores the result of an inquiry, but keeps the known partitions whose epochs are higher. Returns what was stored.
+    /// Caches the result of a query, but keeps cached partitions whose epochs are higher. Returns
+    /// what was cached.
     fn accept(
         &self,
         mut merged: MetadataResponse,
@@ -478,7 +484,7 @@ impl Cluster {
         let mut state = self.lock();
         let mut known = state.known(&merged, None);
         if views::have_epochs_restarted(all, &merged, &known) {
-            // Another inquiry may have overtaken this one.
+            // Another query may have overtaken this one.
             known = state.known(&merged, Some(began));
         }
         if views::is_behind(&merged, &known) {
@@ -504,7 +510,8 @@ impl Cluster {
         self.fetch_metadata(request).await
     }
 
-    /// Asks again about those of the known topics that are not fresh, because an idle deposed leader causes no error.
+    /// Refreshes those cached topics that are not recent, because an idle deposed leader causes no
+    /// error.
     pub async fn renew(&self, topics: &[&str]) -> Result<(), RequestError> {
         let age_max = COMPARISON_AGE_MAX.min(self.metadata_age_max);
         let is_old = |name: &&str| {
@@ -540,7 +547,7 @@ impl Cluster {
         let brokers = response.brokers.iter();
         state.brokers = brokers.map(|b| (b.node_id, b.clone())).collect();
         let named = Vec::from_iter(response.brokers.iter().map(|b| broker_info(b).addr));
-        // What led to an address of the past.
+        // Drops the unused connections to addresses that no longer belong to a broker.
         state.connections.retain(|(addr, _), slot| {
             let is_used = || slot.try_lock().map_or(true, |slot| slot.open().is_some());
             named.contains(addr) || self.bootstrap.contains(addr) || is_used()
@@ -600,15 +607,16 @@ impl Cluster {
         self.retrying(attempt).await?
     }
 
-    /// What is old is asked for anew, while the caller goes on with it.
-    /// With `now_ms`, the age is checked once per millisecond, which saves a producer a clock read for each record.
+    /// Returns a topic from the cache, and refreshes it in the background if it has expired. With
+    /// `now_ms`, the age is checked once per millisecond, which saves a producer a clock read for
+    /// each record.
     pub fn remembered(self: &Arc<Self>, name: &str, now_ms: Option<i64>) -> Option<Arc<TopicInfo>> {
         let mut state = self.lock();
         let known = state.topics.get_mut(name)?;
         let is_checked = now_ms.is_some() && known.checked_ms == now_ms;
         known.checked_ms = now_ms;
         if !is_checked && known.renew_at <= Instant::now() {
-            // Tried again then, if it fails.
+            // If the refresh fails, it is retried at this time.
             known.renew_at = Instant::now() + self.settings.request_timeout;
             let (cluster, name) = (Arc::clone(self), name.to_owned());
             tokio::spawn(async move {
@@ -620,13 +628,13 @@ impl Cluster {
         Some(Arc::clone(&known.info))
     }
 
-    /// A topic, freshly asked for, without waiting for it to come into being.
+    /// Fetches a topic's metadata, without waiting for the topic to be created.
     pub async fn topic_now(&self, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
         let response = self.metadata(Some(&[name])).await?;
         topic_of(&response, name)
     }
 
-    /// Asks anew, unless somebody just did.
+    /// Fetches a topic's metadata, unless a concurrent caller has just done so.
     pub async fn refresh(&self, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
         let wanted = Instant::now();
         let _one_at_a_time = self.refreshing.lock().await;
@@ -752,9 +760,9 @@ fn metadata_request(topics: Option<&[&str]>, create: bool) -> MetadataRequest {
     })
 }
 
-/// What is said when every address has failed.
+/// The error to report when every address has failed.
 fn nobody(mut failed: Vec<RequestError>) -> RequestError {
-    // What no later attempt will change is told as it is.
+    // If no error is retriable, the first one is returned unchanged.
     if failed.iter().all(|error| !error.is_retriable()) {
         failed.truncate(1);
     }
@@ -768,9 +776,9 @@ fn nobody(mut failed: Vec<RequestError>) -> RequestError {
     }
 }
 
-/// The first attempt that succeeds. The next one begins when all so far have failed or the last has taken `patience`:
-/// a broker that hangs accepts connections and never answers. If none succeeds, every error, in the order of the
-/// failures.
+/// Returns the first attempt that succeeds, or all errors in the order of failure. The next attempt
+/// starts when one has failed or after `stagger`, because a broker that hangs accepts connections
+/// and never responds.
 async fn first_of<T, E, F>(
     attempts: impl ExactSizeIterator<Item = F>,
     patience: Duration,

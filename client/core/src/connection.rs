@@ -1,8 +1,8 @@
-//! A connection to one broker: who is there, which versions it speaks, and that it lets us in.
+//! A connection to one broker, with version negotiation and authentication.
 //!
-//! Promise: whoever gets a connection may ask at once; a login that ends is renewed before it does.
-//!
-//! Not here: which broker to talk to, and whether to try again ([`crate::cluster`]); frames ([`crate::link`]).
+//! A connection is ready for requests when it is returned, and re-authenticates before its session
+//! expires. [`crate::cluster`] chooses the broker and retries, and [`crate::link`] handles the
+//! frames.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -40,16 +40,16 @@ pub(crate) struct Settings {
 #[derive(Debug)]
 pub(crate) struct Connection {
     link: Arc<Link>,
-    /// By API key, what the broker announced.
+    /// The versions that the broker advertises, by API key.
     versions: HashMap<i16, RangeInclusive<i16>>,
     renewing: Option<AbortHandle>,
 }
 
 impl Connection {
-    /// Connects, learns which versions the broker speaks, and logs in.
+    /// Connects, negotiates API versions, and authenticates.
     ///
     /// # Errors
-    /// When there is no broker that speaks Kafka at `addr`, or it does not let us in.
+    /// Fails if no Kafka broker listens at `addr`, or if authentication fails.
     pub fn open<'a>(
         addr: &'a str,
         settings: &'a Settings,
@@ -63,7 +63,8 @@ impl Connection {
                     Err(RequestError::Login { addr, source }) => (addr, source),
                     done => return done,
                 };
-            // A broker that does not offer what was asked for says what it offers, and hangs up.
+            // A broker that lacks the requested mechanism lists the ones it has, and closes the
+            // connection.
             let offered = match &refused.1 {
                 LoginError::NotOffered { offered, .. } => login.mechanism_among(offered),
                 _ => None,
@@ -143,8 +144,8 @@ impl Connection {
         Ok(level.map_or(0, |feature| feature.max_version_level))
     }
 
-    /// Asks for versions. A broker that does not know our version of the question answers in version
-    /// 0 with the versions it does know.
+    /// Sends ApiVersions. A broker that does not support the request's version responds in version
+    /// 0, with the versions that it supports.
     async fn negotiate(
         &self,
         timeout: Duration,
@@ -177,7 +178,7 @@ impl Connection {
         theirs.is_some_and(|theirs| theirs.contains(&version))
     }
 
-    /// The highest version of an API that both sides speak, not above `cap`.
+    /// The highest version of an API that both sides support, up to `max_version`.
     pub fn version(&self, api: ApiKey, cap: i16) -> Result<i16, RequestError> {
         let announced = self.versions.get(&api.code());
         let ours = api.versions();
@@ -188,7 +189,7 @@ impl Connection {
         highest_common.ok_or_else(|| self.unsupported(api.name()))
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub async fn call<R: RequestResponsePair>(
         &self,
         request: &R,
@@ -220,7 +221,7 @@ impl Connection {
 
     /// Queues a request; requests started one after the other reach the broker in that order.
     ///
-    /// `cap` is the highest version whose fields the caller fills.
+    /// `max_version` is the highest version whose fields the caller fills.
     pub async fn start<R: RequestResponsePair>(
         &self,
         request: &R,
@@ -295,7 +296,7 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_listening_is_told_with_the_address() {
-        // Bound, so that nobody else answers there, and not listening.
+        // The socket is bound, which reserves the port, but does not listen.
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let addr = socket.local_addr().unwrap().to_string();

@@ -74,7 +74,7 @@ impl RequestError {
             | RequestError::Closed { .. }
             | RequestError::Timeout { .. } => true,
             RequestError::Refused { code, .. } => code.is_retriable(),
-            // A proxy whose broker is about to start does the same.
+            // A proxy whose broker is still starting also closes the connection.
             RequestError::Tls { source, .. } => *source == TlsError::HungUp,
             RequestError::Login { source, .. } => matches!(source, LoginError::TokenUnavailable(_)),
             _ => false,
@@ -262,7 +262,7 @@ impl TlsFileError {
     }
 }
 
-/// An operating system's error in words, without its number where there are words for it.
+/// Describes an I/O error, without the error number for the common network errors.
 fn words(error: &io::Error) -> String {
     use io::ErrorKind as Kind;
     match error.kind() {
@@ -361,7 +361,7 @@ pub struct RefusedOffset {
     pub code: ErrorCode,
 }
 
-/// The first few: there may be thousands.
+/// Lists only the first few partitions, because there may be thousands.
 fn list(refused: &[RefusedOffset]) -> String {
     const SHOWN_MAX: usize = 5;
     let shown = refused.iter().take(SHOWN_MAX);
@@ -557,7 +557,7 @@ impl TransactionError {
     /// Whether the transaction may have been committed despite this error.
     pub fn is_uncertain(&self) -> bool {
         match self {
-            // Also an answer that came and could not be read.
+            // A response that arrived but could not be read also leaves the outcome unknown.
             TransactionError::Request(error) => {
                 let is_lost = matches!(
                     error,

@@ -174,7 +174,7 @@ impl ClientBuilder {
     /// Fails if none responds. It does not retry, so a wrong address is reported immediately.
     pub async fn connect(self) -> Result<Client, RequestError> {
         let client = self.build();
-        // Asks for no topic: who the brokers are is enough.
+        // Requests no topics, because only the broker list is needed.
         client.cluster.metadata(Some(&[])).await?;
         Ok(client)
     }

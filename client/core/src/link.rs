@@ -1,12 +1,12 @@
-//! The frames of one connection: requests go out in the order they were started, answers find their request by its
-//! number.
+//! Frames requests and responses on one connection. Requests are sent in the order in which they
+//! were started, and responses are matched by correlation ID. [`crate::connection`] negotiates the
+//! versions.
 //!
-//! Promise: every wait has a deadline, and a frame is never larger than the limit. An answer that does
-//! not come in time closes the connection, since everything behind it would be late too; also if whoever asked has
-//! stopped waiting.
-//! Invariants: what is written is flushed, or TLS would keep the end of it; while somebody logs in, nobody else asks.
-//!
-//! Not here: which versions both sides speak ([`crate::connection`]).
+//! - Every wait has a deadline, and no frame exceeds the size limit.
+//! - A late response closes the connection, even if its caller has stopped waiting, because all
+//!   later responses would be late too.
+//! - Every write is flushed, because TLS would otherwise buffer its end.
+//! - No other request is sent during authentication.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -35,7 +35,8 @@ const LOG_TARGET: &str = "logd_client::link";
 /// a socket that is busy for a moment.
 const OUTBOX_REQUESTS: usize = 64;
 
-/// A broker's announcement of a large frame is believed only this far before its bytes arrive.
+/// The most memory that is allocated for a frame before its bytes arrive, whatever size it
+/// announces.
 const READ_AHEAD_BYTES: usize = 4 << 20;
 
 /// From this size on, allocators map fresh pages for each buffer, and the page faults cost more than the read.
@@ -47,13 +48,14 @@ const SPARE_BUFFERS_MAX: usize = 3;
 /// The buffers of larger frames are not kept.
 const SPARE_FRAME_BYTES_MAX: usize = 32 << 20;
 
-/// How long a broker's last words may take to be read, once it does not listen any more.
+/// How long the reader may go on after a write has failed, to receive a TLS alert or a last
+/// response.
 const LAST_WORDS: Duration = Duration::from_millis(50);
 
 /// Makes a frame from a request, its version, its correlation id and the client id.
 type Encoder<B> = fn(&B, i16, i32, Option<&str>) -> Result<EncodedFrame, EncodeError>;
 
-/// A way to a broker that is open.
+/// An open socket to a broker, with its reader and writer tasks.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub addr: Arc<str>,
@@ -61,7 +63,7 @@ pub(crate) struct Link {
     next_correlation: AtomicI32,
     outbox: mpsc::Sender<Vec<Bytes>>,
     shared: Arc<Shared>,
-    /// All who ask share it; whoever logs in has it alone.
+    /// Requests take this lock shared, and authentication takes it exclusively.
     turn: RwLock<()>,
     tasks: [AbortHandle; 2],
 }
@@ -69,7 +71,8 @@ pub(crate) struct Link {
 #[derive(Debug)]
 struct Shared {
     addr: Arc<str>,
-    /// Whether this client has shown who it is. Brokers that miss it hang up without a word.
+    /// Whether this client uses SASL. A broker that requires it otherwise closes the connection
+    /// without a response.
     logs_in: bool,
     waiting: Mutex<Waiting>,
 }
@@ -87,7 +90,8 @@ struct Awaited {
 }
 
 impl Waiting {
-    /// Whether an answer is late that nobody waits for any more: who still does closes the connection, and says why.
+    /// Whether a response is late and its caller has stopped waiting. A caller that still waits
+    /// closes the connection itself.
     fn is_overdue(&self, now: Instant) -> bool {
         let mut awaited = self.answers.values();
         awaited.any(|answer| answer.deadline < now && answer.by.is_closed())
@@ -99,7 +103,8 @@ impl Shared {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The first reason is the one that explains; dropping the senders wakes everybody who waits.
+    /// Closes the link. The first reason is kept, and dropping the senders wakes all waiting
+    /// callers.
     fn end(&self, why: End) {
         let addr = Arc::clone(&self.addr);
         let why = match why {
@@ -119,7 +124,7 @@ impl Shared {
     }
 }
 
-/// Why nothing more comes.
+/// Why the connection was closed.
 #[derive(Debug)]
 enum End {
     Closed(String),
@@ -135,7 +140,7 @@ impl From<io::Error> for End {
     }
 }
 
-/// A request that is on its way.
+/// The future response to a request that was sent.
 #[derive(Debug)]
 pub(crate) struct Reply<R> {
     link: Arc<Link>,
@@ -190,7 +195,7 @@ impl Link {
         is_over || is_overdue
     }
 
-    /// Whether somebody has stopped waiting for an answer that is still to come.
+    /// Whether a caller has stopped waiting for a response that is still outstanding.
     pub fn is_slow(&self) -> bool {
         let waiting = self.shared.lock();
         waiting
@@ -214,7 +219,8 @@ impl Link {
         }
     }
 
-    /// Keeps everybody else from asking. What is on its way is answered all the same.
+    /// Blocks other requests until the guard is dropped. Requests in flight still get their
+    /// responses.
     pub async fn alone(&self) -> RwLockWriteGuard<'_, ()> {
         self.turn.write().await
     }
@@ -245,7 +251,8 @@ impl Link {
         self.send(encode, request, version, deadline, timeout).await
     }
 
-    /// Asks while nobody else may, and waits for the answer.
+    /// Sends a request without taking the lock, and waits for the response. Authentication uses it,
+    /// on a new link or with [`lock_exclusive`](Link::lock_exclusive).
     pub async fn ask_alone<R: RequestResponsePair>(
         self: &Arc<Self>,
         request: &R,
@@ -282,7 +289,7 @@ impl Link {
         let sent = self.outbox.send(frame.into_chunks());
         match timeout_at(deadline, sent).await {
             Ok(Ok(())) => {}
-            // The writer is gone; waiting for the answer tells why.
+            // The writer task has ended. Waiting for the response reports why.
             Ok(Err(_)) => {}
             Err(_) => self.shared.close("the broker is not reading requests"),
         }
@@ -311,7 +318,7 @@ fn api_name<R: RequestResponsePair>() -> &'static str {
 }
 
 impl<R: RequestResponsePair> Reply<R> {
-    /// Waits for the answer.
+    /// Waits for the response.
     pub async fn wait(self) -> Result<R::Response, RequestError> {
         let (sent, span) = (self.deadline - self.timeout, self.span.clone());
         let client_id = Arc::clone(&self.link.client_id);
@@ -363,7 +370,8 @@ async fn write_requests(
 ) {
     while let Some(chunks) = queue.recv().await {
         if let Err(error) = write(&mut socket, &chunks).await {
-            // What the broker said before it hung up explains more, and is about to be read.
+            // The reader is about to receive whatever the broker sent before it closed the
+            // connection, which explains more.
             tokio::time::sleep(LAST_WORDS).await;
             shared.end(error.into());
             return;
@@ -400,14 +408,14 @@ async fn read_answers(socket: impl AsyncRead + Unpin, shared: Arc<Shared>) {
             break End::Closed(reason);
         };
         answered += 1;
-        // Whoever asked may have stopped waiting.
+        // The caller may have stopped waiting.
         awaited.by.send(frame).ok();
     };
     shared.end(why);
 }
 
-/// Brokers that want more than they get hang up without a word. The first answer says which versions they speak, and
-/// everybody gets it.
+/// Guesses why the broker closed the connection, since brokers that require TLS or SASL give no
+/// reason. The first response is that of ApiVersions, which needs no authentication.
 fn hung_up(answered: u64, logs_in: bool) -> &'static str {
     match answered {
         0 => "the broker closed it before its first response; it may expect TLS",

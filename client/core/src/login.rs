@@ -1,9 +1,8 @@
 //! SASL authentication: SCRAM, PLAIN and OAUTHBEARER.
 //!
-//! Promise: no password or token is in a log, an error or `Debug` output, and none is sent unencrypted unless the caller
-//! allows it. A session that expires is renewed on its connection, and requests in flight are answered meanwhile.
-//!
-//! Not here: SCRAM's messages, which both sides share ([`logd_proto::scram`]); certificates ([`crate::Tls`]).
+//! No password or token appears in a log, an error or `Debug` output, and none is sent unencrypted
+//! unless the caller allows it. A session that expires is renewed on its connection, and requests
+//! in flight are answered meanwhile. SCRAM's messages are in [`logd_proto::scram`].
 
 use std::collections::HashMap;
 use std::fmt;
@@ -28,16 +27,16 @@ use crate::tls;
 
 const LOG_TARGET: &str = "logd_client::login";
 
-/// From here on SaslAuthenticate travels in frames of its own.
+/// From this version on, SASL messages are sent in SaslAuthenticate requests.
 const HANDSHAKE_VERSION: i16 = 1;
 
-/// From here on a broker says how long a login counts.
+/// From this version on, the response has the session lifetime.
 const AUTHENTICATE_VERSION: i16 = 1;
 
-/// Brokers refuse to be asked again sooner.
+/// Brokers reject an earlier re-authentication.
 const RENEWED_AFTER_MIN: Duration = Duration::from_millis(1100);
 
-/// How often a token provider that fails is asked again while the session lasts.
+/// The delay between calls of a failing token provider, while the session lasts.
 const TOKEN_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
@@ -71,7 +70,7 @@ pub struct Login {
     password: Arc<[u8]>,
     cleartext_without_tls: bool,
     chosen: Option<Mechanism>,
-    /// What the last broker that let us in had offered.
+    /// The SCRAM mechanism of the first successful login, which later connections try first.
     agreed: Arc<OnceLock<Mechanism>>,
 }
 
@@ -209,7 +208,7 @@ impl Login {
         self.chosen.or(agreed).unwrap_or(Mechanism::Sha512)
     }
 
-    /// The best of those that a broker offers instead, unless the caller wants no other.
+    /// The strongest SCRAM mechanism that a broker offers, unless the caller has chosen one.
     pub(crate) fn mechanism_among(&self, offered: &[String]) -> Option<Mechanism> {
         let mut known = Mechanism::ALL.into_iter();
         let best = known.find(|known| offered.iter().any(|name| name == known.name()));
@@ -233,19 +232,19 @@ async fn next_token(provider: &TokenProvider, timeout: Duration) -> Result<Strin
     Ok(token.to_owned())
 }
 
-/// A login on one connection.
+/// The SASL session of one connection.
 pub(crate) struct Session {
     pub link: Arc<Link>,
     pub login: Login,
     /// Used if the login is for SCRAM.
     pub mechanism: Mechanism,
     pub encrypted: bool,
-    /// For each of its questions.
+    /// The timeout of each SASL request.
     pub timeout: Duration,
 }
 
 impl Session {
-    /// Logs in on a new connection, and returns how long that counts if it ends.
+    /// Authenticates a new connection, and returns the session's lifetime if it is limited.
     pub(crate) async fn begin(
         &self,
         announced: &HashMap<i16, RangeInclusive<i16>>,
@@ -264,13 +263,13 @@ impl Session {
             return Err(self.failed(LoginError::NotWanted));
         }
         let lifetime = self.prove(cleartext).await?;
-        // Another connection may have been first, with the same.
+        // Another connection may have stored the mechanism already.
         self.login.agreed.set(self.mechanism).ok();
         tracing::debug!(target: LOG_TARGET, addr = %self.link.addr, user = %self.login.user, ?lifetime, "logged in");
         Ok(lifetime)
     }
 
-    /// Logs in again whenever most of the session is over.
+    /// Re-authenticates whenever most of the session has passed.
     pub(crate) async fn renew(self, mut lifetime: Duration) {
         loop {
             let begun = Instant::now();
@@ -290,7 +289,8 @@ impl Session {
                 Ok(None) => return,
                 Err(error) => {
                     tracing::warn!(target: LOG_TARGET, addr = %self.link.addr, %error, "SASL re-authentication failed");
-                    // Whoever waits may ask again on a new connection, and learn there whether it is for good.
+                    // Waiting callers retry on a new connection, and learn there whether the
+                    // failure is permanent.
                     return self.link.close(&error.to_string());
                 }
             }
@@ -315,7 +315,8 @@ impl Session {
         }
     }
 
-    /// The whole exchange, which returns the session's lifetime. Nobody else may send requests meanwhile.
+    /// Runs the whole exchange, and returns the session's lifetime. No other request may be sent
+    /// meanwhile.
     async fn prove(&self, cleartext: Option<Bytes>) -> Result<Option<Duration>, RequestError> {
         self.handshake().await?;
         let response = match cleartext {
@@ -369,7 +370,7 @@ impl Session {
         let Login { user, password, .. } = &self.login;
         let (begun, first) = scram::Login::new(self.mechanism, user, password, &nonce);
         let challenge = self.say(first).await?.auth_bytes;
-        // Thousands of rounds: other tasks go on meanwhile.
+        // Hashing takes thousands of iterations, so it runs on the blocking pool.
         let proving = tokio::task::spawn_blocking(move || begun.prove(&challenge));
         let Ok(proof) = proving.await else {
             return Err(self.failed(LoginError::Here("the runtime is shutting down")));

@@ -1,9 +1,7 @@
-//! Looks up offsets: the start, the end, or the first record of a time.
+//! Looks up the log start offset, the end offset or the offset of a timestamp (ListOffsets).
 //!
-//! Promise: one request per leader however many partitions; a partition whose leader moved is asked
-//! for again.
-//!
-//! Not here: committed offsets of groups.
+//! Each leader gets one request for all its partitions. The lookup is retried if a leader has
+//! moved.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -28,7 +26,7 @@ pub enum OffsetAt {
 }
 
 impl OffsetAt {
-    /// How the protocol says it.
+    /// The value of the request's timestamp field.
     const fn timestamp(self) -> i64 {
         match self {
             OffsetAt::Start => -2,
@@ -53,14 +51,15 @@ pub struct OffsetFound {
 
 type Wanted = (String, i32, OffsetAt);
 
-/// Looks up all of `wanted`; answers in no particular order. For readers of committed data a partition ends where the first open
-/// transaction begins.
+/// Looks up all `queries`, and returns the results in no particular order. With `read_committed`, a
+/// partition ends at its last stable offset.
 pub(crate) async fn look_up(
     cluster: &Arc<Cluster>,
     wanted: &[Wanted],
     committed_only: bool,
 ) -> Result<Vec<OffsetFound>, ConsumeError> {
-    // Metadata is refreshed from the second attempt on: the first mostly knows the leaders.
+    // The first attempt uses the cached leaders, which are usually right. Later attempts refresh
+    // the metadata.
     let mut is_stale = false;
     let attempt = || {
         let refresh = std::mem::replace(&mut is_stale, true);
@@ -115,16 +114,16 @@ async fn look_up_once(
     Ok(found)
 }
 
-/// What a leader says of one partition.
+/// One partition of a ListOffsets response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub topic: String,
     pub partition: i32,
-    /// None when no record is as late as was asked for.
+    /// `None` if all records are older than the requested timestamp.
     pub offset: Result<Option<i64>, ErrorCode>,
 }
 
-/// Asks one leader, once.
+/// Sends one ListOffsets request to one leader, without retries.
 pub(crate) async fn ask_leader<'a>(
     cluster: &Cluster,
     leader: i32,

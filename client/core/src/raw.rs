@@ -1,5 +1,5 @@
-//! Kafka requests as they are, and other internals that mirroring and `logd-client-tools` need.
-//! Not a stable interface.
+//! Raw Kafka requests, and other internals that mirroring and `logd-client-tools` need. Not a
+//! stable interface.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

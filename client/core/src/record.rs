@@ -1,4 +1,4 @@
-//! A record: on its way in as [`Record`], on its way out as [`ConsumedRecord`].
+//! The record types: [`Record`] for producing, and [`ConsumedRecord`] for consuming.
 
 use std::sync::Arc;
 
@@ -90,8 +90,8 @@ impl Record {
         &self.headers
     }
 
-    /// What it takes in a batch, at most: the lengths and deltas around the bytes are up to 40 bytes,
-    /// those of a header up to 10.
+    /// The maximum encoded size in a batch. Lengths and deltas take up to 40 bytes, and up to 10
+    /// more for each header.
     pub(crate) fn encoded_bytes_max(&self) -> usize {
         let headers = self
             .headers

@@ -1,4 +1,4 @@
-//! When to try again, and for how long.
+//! The retry policy: exponential backoff with a deadline.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ impl RetryPolicy {
             .min(self.backoff_max)
     }
 
-    /// With times that can be added to any clock.
+    /// Caps all durations, so that adding them to an `Instant` cannot overflow.
     pub(crate) fn bounded(self) -> RetryPolicy {
         RetryPolicy {
             backoff_min: bounded(self.backoff_min),
@@ -45,7 +45,7 @@ impl RetryPolicy {
     }
 }
 
-/// As long as anybody waits: [`Duration::MAX`] from now is a time that no clock can show.
+/// Caps a duration at ten years, because adding [`Duration::MAX`] to an `Instant` overflows.
 pub(crate) fn bounded(wait: Duration) -> Duration {
     const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
     wait.min(LONGEST)
@@ -57,7 +57,7 @@ impl Default for RetryPolicy {
     }
 }
 
-/// What decides whether to try again.
+/// An error that tells whether a retry may succeed.
 pub(crate) trait Retriable {
     fn may_succeed_later(&self) -> bool;
 }

@@ -1,8 +1,7 @@
-//! Brokers' settings while they run: shown, set and taken back.
+//! Describes and alters the configs of running brokers.
 //!
-//! Promise: a broker is asked for its own settings, as only it knows what it was started with.
-//!
-//! Not here: what settings there are, which brokers say.
+//! A broker's configs are requested from that broker, because only it knows its static
+//! configuration.
 
 use std::collections::BTreeMap;
 
@@ -19,9 +18,9 @@ use crate::admin::Admin;
 use crate::cluster::{Purpose, cap};
 use crate::error::AdminError;
 
-/// Kafka's number for brokers among the resources that have configurations.
+/// Kafka's code for the broker resource type.
 const BROKER: i8 = 4;
-/// Kafka's numbers for what to do with a setting.
+/// Kafka's codes for the operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
@@ -41,7 +40,7 @@ pub enum SettingSource {
 }
 
 impl SettingSource {
-    /// Kafka's number for what nobody has set.
+    /// Kafka's code for `DEFAULT_CONFIG`.
     pub(crate) const DEFAULT: i8 = 5;
 
     pub(crate) fn of(code: i8) -> SettingSource {
@@ -66,8 +65,8 @@ pub enum SettingApplies {
     Never,
 }
 
-/// How a broker of logd ends the documentation of a setting with only one possible value. Kafka's
-/// protocol has only a flag for read-only.
+/// logd ends the documentation of a config that can never change with this sentence. Kafka's
+/// protocol has only a read-only flag.
 const FIXED: &str = "Cannot be changed.";
 
 /// A per-broker or cluster-wide config.
@@ -197,7 +196,8 @@ impl Admin {
         self.cluster.retrying(alter).await
     }
 
-    /// Changes the settings of anything that has some; the answer says whether it was done.
+    /// Sends one IncrementalAlterConfigs request for any resource type, and returns that resource's
+    /// result.
     pub(crate) async fn alter_settings_once(
         &self,
         kind: i8,

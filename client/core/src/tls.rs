@@ -1,9 +1,8 @@
-//! TLS: whom this client trusts, what it shows of itself, and the streams that come of it.
+//! The client's TLS configuration, and the opening of TCP and TLS streams. `logd_crypto` parses the
+//! files.
 //!
-//! Promise: a broker's certificate must name the host that was dialled, and come from one of the authorities that the
-//! caller gave; there is no switch that turns that off. What is wrong is said in words ([`TlsError`]).
-//!
-//! Not here: file formats and algorithms (`logd_crypto`), and logins ([`crate::Login`]).
+//! A broker's certificate must name the host that was dialled, and be issued by a CA that the
+//! caller trusts. This verification cannot be turned off. [`TlsError`] explains each failure.
 
 use std::fmt;
 use std::io;
@@ -25,7 +24,7 @@ use crate::error::{RequestError, TlsError, TlsFileError};
 
 const LOG_TARGET: &str = "logd_client::tls";
 
-/// Names of the files in a folder that `logctl ca issue` has made.
+/// The file names in a directory that `logctl ca issue` has written.
 const AUTHORITIES: &str = "ca.crt";
 const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
@@ -117,7 +116,7 @@ impl Tls {
     pub fn from_truststore(contents: &[u8], password: Option<&str>) -> Result<Tls, TlsFileError> {
         let trusted = TrustStore::parse(contents, password);
         let trusted = trusted.map_err(|error| format_error(error, TlsFileError::Certificate))?;
-        // Bundles of an operating system may have a few that nobody can read any more.
+        // An operating system's bundle may contain a few certificates that cannot be parsed.
         if let skipped @ 1.. = trusted.skipped() {
             let usable = trusted.certificates().len() - skipped;
             // A mirror link rereads its truststore every few seconds during an outage.
@@ -318,7 +317,7 @@ fn host_of(addr: &str) -> &str {
     bare.unwrap_or(host)
 }
 
-/// What is wrong with TLS, if that is why a stream failed.
+/// The TLS error behind an I/O error, if there is one.
 pub(crate) fn why(error: &io::Error) -> Option<TlsError> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     Some(match error {
@@ -366,7 +365,7 @@ fn readable(name: &str) -> Option<String> {
     Some(name.trim_end_matches(')').trim_matches('"').to_owned())
 }
 
-/// What a broker says of this client before it hangs up.
+/// Explains the alert with which a broker rejected this client.
 fn of_alert(alert: AlertDescription) -> TlsError {
     use AlertDescription as Alert;
     TlsError::Refused(match alert {
@@ -382,7 +381,7 @@ fn of_alert(alert: AlertDescription) -> TlsError {
         | Alert::AccessDenied => {
             format!("it does not accept this client's certificate ({alert:?})")
         }
-        // Before TLS 1.3 that is also how a missing certificate is told.
+        // Before TLS 1.3, a missing client certificate also causes this alert.
         Alert::HandshakeFailure => {
             "it requires a client certificate, or other cipher suites".to_owned()
         }

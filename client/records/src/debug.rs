@@ -1,9 +1,8 @@
-//! `logctl debug`: a data directory, or one segment of it, looked into without a broker.
+//! `logctl debug`: inspects a data directory or one segment without a broker.
 //!
-//! Promise: nothing is written to the directory, and one that a running broker has is refused unless
-//! `--running` insists. Output is streamed: `-o json` prints one object per line, each with its `kind`.
-//!
-//! Not here: how files are read (`logd_storage::inspect`).
+//! Nothing is written to the directory, and one that a running broker uses is refused without
+//! `--running`. Output is streamed: `-o json` prints one object per line, each with its `kind`. The
+//! files are read by `logd_storage::inspect`.
 
 mod batch;
 mod dump;
@@ -69,7 +68,7 @@ pub(crate) enum Verdict {
 /// Runs a command. Blocks on the disk.
 ///
 /// # Errors
-/// If the directory is not there or in use, or `out` takes no more.
+/// If the directory does not exist or is in use, or writing to `out` fails.
 pub(crate) fn run(
     command: DebugCommand,
     format: Format,

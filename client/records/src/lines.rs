@@ -17,13 +17,14 @@ use tokio::sync::mpsc;
 use crate::csv_quotes::{CsvQuotes, LineBreak};
 use crate::text::Text;
 
-/// Chunks read ahead of the producer; each is about one buffer of the reader, or one long line.
+/// The number of chunks read ahead of the producer. Each is about one buffer of the reader, or one
+/// long line.
 const CHUNKS: usize = 16;
 
-/// What long lines may take of the memory while they wait.
+/// The memory limit for long lines that wait in the channel.
 const AHEAD_BYTES: usize = 32 << 20;
 
-/// Bytes asked of the file at a time.
+/// The number of bytes read at a time.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// A line without its end.
@@ -34,10 +35,10 @@ pub struct Line {
     pub text: Result<Bytes, Unfit>,
 }
 
-/// Why a line cannot be handed on.
+/// Why a line cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unfit {
-    /// It had so many bytes.
+    /// The line had this many bytes.
     TooLong(usize),
     /// The input ended between quotation marks.
     OpenQuote,
@@ -52,7 +53,7 @@ pub enum Source {
     Stream(Box<dyn Read + Send>),
 }
 
-/// How to read them.
+/// The options for reading lines.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading {
     /// The longest line.
@@ -115,9 +116,9 @@ struct Lines<R> {
     reading: Reading,
     number: u64,
     quotes: Option<CsvQuotes>,
-    /// Line ends within the line that has begun.
+    /// The number of quoted line breaks in the current line.
     held: u64,
-    /// The beginning of a line whose end has not arrived, and how long it is so far.
+    /// The start of a line whose end has not arrived, and its length so far.
     begun: Vec<u8>,
     begun_bytes: usize,
     lone_cr: LoneCr,
@@ -249,7 +250,7 @@ impl<R: BufRead> Lines<R> {
         None
     }
 
-    /// The number of the line that is complete: of the first, if it has several.
+    /// Returns the number of the completed line, or of its first line if it spans several.
     fn count(&mut self) -> u64 {
         let number = self.number + 1;
         self.number = number + std::mem::take(&mut self.held);

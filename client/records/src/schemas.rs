@@ -44,7 +44,7 @@ impl SchemaOptions {
     }
 }
 
-/// Each has a subject of its own.
+/// The key or the value of a record. Each has its own subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Part {
     Key,

@@ -1,8 +1,8 @@
-//! What a format provides for each direction.
+//! The function types and errors that each format provides for decoding and encoding.
 
 use crate::limits::VALIDATION_TIME_MAX;
 
-/// The reason of a validation that was abandoned.
+/// The error message of a validation that timed out.
 pub(crate) fn too_slow() -> String {
     format!(
         "validating it takes more than {} seconds",
@@ -14,7 +14,7 @@ pub(crate) fn too_slow() -> String {
 pub(crate) type Conversion =
     Box<dyn Fn(&[u8], Framing, &mut Vec<u8>) -> Result<(), String> + Send + Sync>;
 
-/// Like [`Conversion`], for JSON. Only Avro has several forms of that.
+/// Like [`Conversion`], but encodes JSON. Only Avro has more than one JSON form.
 pub(crate) type Encoding = Box<
     dyn Fn(&[u8], Option<AvroJson>, Framing, &mut Vec<u8>) -> Result<(), Rejection> + Send + Sync,
 >;

@@ -1,4 +1,4 @@
-//! Why there is no schema.
+//! The errors of loading a schema from a file or a registry.
 
 use std::fmt::Display;
 

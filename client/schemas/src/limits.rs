@@ -23,7 +23,8 @@ pub const REFERENCES_MAX: usize = 100;
 /// The time to validate a record with a JSON Schema. A recursive `oneOf` can take exponential time.
 pub const VALIDATION_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// What a broker lets a validation take: steps as in a compatibility check, nested subschemas, and regular expressions.
+/// A broker's limits for one validation: steps as in a compatibility check, nested subschemas, and
+/// regular expressions.
 pub const VALIDATION_STEPS_MAX: usize = 500_000;
 pub const VALIDATION_DEPTH_MAX: usize = 500;
 pub const VALIDATION_PATTERNS_MAX: usize = 50;

@@ -1,6 +1,7 @@
-//! Every future that the library gives out can be sent to another thread: programs spawn them.
+//! Every future that the library returns is `Send`, so that programs can spawn it.
 //!
-//! Held by the compiler, for the methods in the table below; that none is missing there is held by a look at the sources.
+//! The compiler checks the methods in the table below, and a scan of the sources checks that the
+//! table is complete.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -114,7 +115,7 @@ fn every_future_can_be_sent_to_another_thread() {
     assert_eq!(public, held, "the table above names every public future");
 }
 
-/// The types that the library gives out, by its front page.
+/// The library's public types, from its re-exports.
 fn public_types() -> BTreeSet<&'static str> {
     let pages = [
         include_str!("../../core/src/lib.rs"),
@@ -131,7 +132,7 @@ fn public_types() -> BTreeSet<&'static str> {
     words.filter(|word| !word.is_empty()).collect()
 }
 
-/// `Owner::method` for each method of theirs that gives a future.
+/// Collects `Owner::method` for each public method of these types that returns a future.
 fn futures_in(folder: &Path, types: &BTreeSet<&str>, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(folder).expect("a readable folder") {
         let path = entry.expect("an entry").path();
@@ -147,7 +148,7 @@ fn futures_in(folder: &Path, types: &BTreeSet<&str>, found: &mut BTreeSet<String
                 let head = method.split('{').next().unwrap_or_default();
                 let name = head.split("fn ").nth(1).unwrap_or_default();
                 let name = name.split(['(', '<']).next().unwrap_or_default();
-                // A bound on an argument is no result.
+                // A `Future` bound in the `where` clause concerns an argument, not the result.
                 let signature = head.split("\n    where").next().unwrap_or_default();
                 if types.contains(owner)
                     && (head.starts_with("async ") || signature.contains("Future"))

@@ -1,4 +1,4 @@
-//! A broker that a test has for itself, in this process: quick to start, and without a command of its own.
+//! An in-process broker for one test, which starts faster than a broker process.
 
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
@@ -9,7 +9,7 @@ use logd::node::Node;
 
 use crate::ended::Ended;
 
-/// A broker on ports of its own, in a folder of its own.
+/// A broker with its own ports and data directory.
 pub struct Broker {
     pub runtime: tokio::runtime::Runtime,
     pub node: Option<Node>,
@@ -60,7 +60,7 @@ impl Broker {
         self.command(line).spawn().expect("logctl runs")
     }
 
-    /// Runs a command with nothing to read.
+    /// Runs a command with an empty stdin.
     pub fn run(&self, line: &[&str]) -> Ended {
         self.run_with(line, "")
     }
@@ -68,7 +68,7 @@ impl Broker {
     pub fn run_with(&self, line: &[&str], stdin: &str) -> Ended {
         let mut child = self.spawn(line);
         let mut pipe = child.stdin.take().expect("its stdin");
-        // One that does not read its input may be gone already.
+        // A command that does not read its input may have exited already.
         pipe.write_all(stdin.as_bytes()).ok();
         drop(pipe);
         Ended::of(child, line)

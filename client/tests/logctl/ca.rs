@@ -1,4 +1,4 @@
-//! `logctl ca`, and what its certificates are good for: a broker and a user that know each other by them.
+//! `logctl ca`, and mutual TLS with the certificates that it issues.
 
 #![allow(
     deprecated,
@@ -19,7 +19,7 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 use crate::ended::Ended;
 use crate::pretender;
 
-/// In that folder, which is also the user's home.
+/// Runs a command in `folder`, which is also its home directory.
 pub fn run(folder: &Path, line: &[&str]) -> Ended {
     Ended::of(spawn(folder, line), line)
 }
@@ -33,7 +33,8 @@ fn spawn(folder: &Path, line: &[&str]) -> Child {
     command.spawn().expect("logctl runs")
 }
 
-/// A broker that has the files of a folder, and lets in who shows a certificate of the same authority.
+/// A fake broker that uses the certificates in `folder`, and requires a client certificate from the
+/// same CA.
 fn broker(folder: &Path) -> String {
     let file = |name| fs::read(folder.join(name)).expect("a file");
     let certificates = |name| pem::certificates(&file(name)).expect("certificates");
@@ -98,7 +99,7 @@ fn keys_stay_and_certificates_are_renewed() {
         .code(2)
         .says("'/'");
     run(&["ca", "issue", "pki"]).code(2);
-    // Who logs in gets no certificate for it.
+    // The global `--user` option does not issue a certificate for that user.
     run(&["--user", "eve", "ca", "issue", "pki", "--broker", "kafka-2"]).code(0);
     assert!(!folder.path().join("pki/eve").exists());
 

@@ -1,5 +1,5 @@
-//! Broker processes of `logctl dev` that a test has for itself. Their program is the `logd` that Cargo has put
-//! beside `logctl`.
+//! A test's own cluster of broker processes, run by `logctl dev`. They use the `logd` that Cargo
+//! has built beside `logctl`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use tokio::net::TcpSocket;
 
 use crate::ended::Ended;
 
-/// Brokers a test's cluster may have.
+/// The maximum number of brokers in a test's cluster.
 pub const NODES: u16 = 4;
 
-/// A folder for a cluster, and ports that nobody has. What runs in it is gone when this is dropped.
+/// A cluster's directory and a range of free ports. Dropping it stops the brokers.
 pub struct Cluster {
     pub folder: tempfile::TempDir,
     pub base_port: u16,
@@ -62,7 +62,7 @@ impl Cluster {
         child.expect("logctl runs")
     }
 
-    /// A command of the family, about this cluster.
+    /// Runs a `logctl dev` subcommand on this cluster.
     pub fn dev(&self, line: &[&str]) -> Ended {
         let home = self.home();
         let dir = ["--dir", home.to_str().expect("UTF-8")];
@@ -95,8 +95,8 @@ impl Drop for Cluster {
     }
 }
 
-/// All ports of a cluster from there on are free, and not of those that the system gives to connections or
-/// other tests to their brokers.
+/// A base port from which all of a cluster's ports are free. The range avoids the ephemeral ports,
+/// and those that other tests have reserved.
 pub fn free_base_port() -> u16 {
     const BASES: std::ops::Range<u16> = 2_000..8_000;
     // The ranges of neighbouring clusters interleave, and a port stays free until its broker starts.
@@ -117,8 +117,8 @@ pub fn free_base_port() -> u16 {
     panic!("no ports of {BASES:?} are free");
 }
 
-/// The socket that asks does not listen: the child of another thread holds a copy until it becomes its program,
-/// and would keep the port from the broker.
+/// The probing socket does not listen. A child that another thread has forked holds a copy until
+/// its `exec`, which would keep the port from the broker.
 fn is_free(port: u16) -> bool {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.set_reuseaddr(true).expect("an option");

@@ -51,7 +51,8 @@ fn fish_completes() {
     assert!(said.starts_with("create\t"), "{said:?}");
 }
 
-/// zsh completes only where somebody types, so one zsh types into another. A function says what became of the line.
+/// zsh completes only in an interactive shell, so one zsh types into another. A shell function
+/// prints the completed line.
 #[test]
 #[ignore = "needs zsh; run by `.ci/run shells`"]
 fn zsh_completes() {

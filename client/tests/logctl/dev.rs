@@ -149,7 +149,7 @@ fn an_empty_variable_is_as_good_as_none() {
         ("LOGCTL_RPC", ""),
         ("LOGCTL_LOGD", ""),
     ];
-    // These complain before they would ask a broker.
+    // These commands fail before they contact a broker.
     let start = cluster.dev(&["start", "1"]);
     start.code(3).says("there is no cluster in");
     let recover = cluster.run(&["partition", "recover", "orders/0"]);
@@ -302,7 +302,8 @@ fn a_log_is_followed_until_its_reader_goes() {
     cluster.dev(&["kill", "1", "--signal", "TERM"]).code(0);
     while !next().contains("SIGTERM: stopping") {}
     drop(line);
-    // One more line, with which the reader finds that nobody wants it.
+    // The restart logs another line, at which the reading thread finds its channel closed and
+    // closes the pipe.
     cluster.dev(&["start", "1"]).code(0);
     let begun = Instant::now();
     while following.try_wait().expect("its state").is_none() {

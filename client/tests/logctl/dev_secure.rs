@@ -1,4 +1,5 @@
-//! `logctl dev up --secure`: a closed cluster of real brokers, its administrator, and a user who may do little.
+//! `logctl dev up --secure`: a secured cluster of real brokers, its administrator, and a user with
+//! few permissions.
 
 use std::fs;
 use std::time::Instant;

@@ -1,5 +1,5 @@
-//! `logctl doctor`, how operating commands find brokers by themselves, and bad days: nobody there, somebody who hangs,
-//! brokers that are down, more topics than anybody reads.
+//! `logctl doctor`, the discovery of brokers by operator commands, and faults: unreachable, hung
+//! and dead brokers, and very many topics.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -14,7 +14,7 @@ use crate::ended::{Ended, PATIENCE};
 use crate::objects::until;
 use crate::pretender;
 
-/// Runs a command that knows where Kafka is served, and nothing else.
+/// Runs a command that is given only the Kafka addresses.
 fn run(brokers: &str, line: &[&str]) -> Ended {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_logctl"));
     command
@@ -26,7 +26,7 @@ fn run(brokers: &str, line: &[&str]) -> Ended {
     Ended::of(child.expect("logctl runs"), line)
 }
 
-/// What is found, after a look at what holds for every diagnosis.
+/// Runs `doctor`, checks the invariants of its report, and returns its checks.
 fn diagnosed(brokers: &str, line: &[&str]) -> Value {
     let ended = run(brokers, &[&["doctor", "-o", "json"], line].concat());
     let diagnosis = ended.json();
@@ -46,7 +46,8 @@ fn finding<'a>(checks: &'a Value, name: &str) -> (&'a str, &'a str) {
     (text("state"), text("detail"))
 }
 
-/// Bound, so that nobody else answers there, and not listening.
+/// An address that refuses connections: the socket is bound, which reserves the port, but does not
+/// listen.
 fn nobody() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
@@ -71,7 +72,8 @@ fn one_broker_is_found_and_examined_by_its_kafka_address() {
         .find(|line| line.starts_with(address.trim_end()));
     assert!(line.expect("a setting").contains(&bound.rpc.to_string()));
 
-    // Disks and limits are this machine's, which may be as they like.
+    // The checks of disks and file limits depend on this machine, so their results are not
+    // asserted.
     let checks = diagnosed(&broker.addr, &[]);
     for name in [
         "brokers",
@@ -159,7 +161,7 @@ fn a_future_timestamp_is_reported_until_its_record_is_deleted() {
 #[test]
 fn three_brokers_lose_one_and_one_hangs() {
     let mut cluster = Cluster::new();
-    // Empty counts as not set: brokers have to be found.
+    // An empty variable counts as unset, so the gRPC addresses must be discovered.
     cluster.settings.push(("LOGCTL_RPC", ""));
     cluster.up(&["-n", "3"]).code(0);
     let healthy = ["cluster", "health", "--wait", "healthy"];

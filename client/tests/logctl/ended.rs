@@ -1,14 +1,14 @@
-//! What a command left behind, and what a test expects of it.
+//! The output of a finished command, with assertions about it.
 
 use std::process::Child;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-/// How long a test waits for anything before it says what it waited for.
+/// Only keeps a broken test from hanging.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 
-/// What a command left behind.
+/// The exit code, stdout and stderr of a finished command.
 #[derive(Debug)]
 pub struct Ended {
     pub line: String,

@@ -310,7 +310,7 @@ fn wrong_usage_and_nobody_there_are_told_apart() {
     let format = broker.run(&["consume", "orders", "-f", "%q"]);
     assert!(format.code(2).err.contains("%t topic"), "{format:?}");
 
-    // Bound, so that nobody else answers there, and not listening.
+    // The socket is bound, which reserves the port, but does not listen.
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let addr = socket.local_addr().expect("an address").to_string();
@@ -328,7 +328,7 @@ fn wrong_usage_and_nobody_there_are_told_apart() {
         .to_string();
     let web = broker.run(&["--brokers", &admin, "topic", "list"]);
     assert!(web.code(5).err.contains("HTTP server"), "{web:?}");
-    // A second address saves the day.
+    // One reachable address is enough.
     let either = format!("{addr},{}", broker.addr);
     broker
         .run(&["--brokers", &either, "topic", "list", "-q"])

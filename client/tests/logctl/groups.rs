@@ -1,4 +1,4 @@
-//! `logctl group` beyond looking: groups are moved, judged and deleted, on one broker and on three.
+//! `logctl group`: resetting offsets, checking lag and deleting groups, on one broker and on three.
 
 use std::io::{BufRead, BufReader};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};

@@ -1,4 +1,5 @@
-//! The help of every command, as users see it, in files: a change of the command line shows in review.
+//! Compares the help of every command with a checked-in file, so that a change of the command line
+//! shows in review.
 //!
 //! `LOGD_WRITE_HELP=1 cargo test --workspace --test logctl help` writes the files anew.
 
@@ -13,7 +14,7 @@ fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/logctl/help")
 }
 
-/// As wide as a terminal may be expected to be, without colours, and without this machine's variables.
+/// The help at 100 columns, without colours and without this machine's environment variables.
 fn help_of(command: &[String]) -> String {
     let mut logctl = Command::new(env!("CARGO_BIN_EXE_logctl"));
     let asked = logctl.args(command).arg("--help");
@@ -25,7 +26,7 @@ fn help_of(command: &[String]) -> String {
     lines.collect()
 }
 
-/// The names below `Commands:`. Help is indented further than they are.
+/// The names below `Commands:`. Wrapped descriptions are indented further, and are skipped.
 fn commands_in(help: &str) -> Vec<String> {
     let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let names = lines.take_while(|line| !line.is_empty());

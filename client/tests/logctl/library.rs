@@ -1,4 +1,5 @@
-//! The library's producer against a real broker, where logctl knows better beforehand.
+//! The library's producer against a real broker, in cases that `logctl` prevents by checking
+//! beforehand.
 
 use logd_client::{Client, ErrorCode, Record};
 

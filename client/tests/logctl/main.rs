@@ -1,5 +1,5 @@
-//! The real `logctl` against real brokers: every command in both outputs, what goes to stdout, what to stderr, and
-//! how it ends.
+//! The `logctl` binary against real brokers: each command's stdout, stderr and exit code, in both
+//! output formats.
 
 #![allow(
     clippy::panic,

@@ -1,4 +1,4 @@
-//! `logctl cluster`, `node` and `partition` with real brokers: what they show, what they begin, how they end.
+//! `logctl cluster`, `node` and `partition` with real brokers.
 
 use std::io::{BufRead, BufReader};
 use std::time::Instant;
@@ -9,7 +9,7 @@ use crate::ended::{Ended, PATIENCE};
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 
-/// A command's data, once it is as wanted.
+/// Repeats a command until its JSON output meets the condition, and returns that output.
 fn until(cluster: &Cluster, line: &[&str], so: impl Fn(&Value) -> bool) -> Value {
     let begun = Instant::now();
     loop {
@@ -311,7 +311,7 @@ fn what_is_not_there_is_said(cluster: &Cluster) {
             assert!(begun.elapsed() < PATIENCE, "no leader: {refused:#?}");
         }
     }
-    // Bound, so that nobody else answers there, and not listening.
+    // The socket is bound, which reserves the port, but does not listen.
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let addr = socket.local_addr().expect("an address").to_string();

@@ -1,5 +1,5 @@
-//! Something that listens where a broker is expected: one that says nothing, one that speaks TLS, and a broker of our
-//! own making with more topics than a test could create.
+//! Fake brokers: one that never responds, one that expects TLS, and one with more topics than a
+//! test could create.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -28,7 +28,7 @@ fn listen(serve: impl Fn(TcpStream, u16) + Copy + Send + 'static) -> String {
     address.to_string()
 }
 
-/// Takes connections and says nothing, as a broker that hangs.
+/// Accepts connections and never responds, like a broker that hangs.
 pub fn silent() -> String {
     listen(|mut stream, _| {
         // Ends when the client does.
@@ -46,12 +46,12 @@ pub fn tls() -> String {
     })
 }
 
-/// A broker with so many topics that it answers nothing else.
+/// A broker with `count` topics, which serves only ApiVersions and Metadata.
 pub fn with_topics(count: usize) -> String {
     listen(move |stream, port| answer(stream, count, port))
 }
 
-/// A broker with one topic, for who speaks TLS and shows a certificate if `config` wants one.
+/// A TLS broker with one topic. It requires a client certificate if `config` does.
 pub fn secure(config: Arc<ServerConfig>) -> String {
     // It lives as long as the test's process.
     let config: &'static Arc<ServerConfig> = Box::leak(Box::new(config));

@@ -1,4 +1,4 @@
-//! `logctl produce`: what people have in files and pipes comes back as they mean it.
+//! `logctl produce` with files and pipes in various encodings and formats.
 
 use std::fs;
 use std::io::Write;
@@ -214,7 +214,7 @@ fn files_from_windows_and_spreadsheets_are_stored_as_people_mean_them() {
     from_file(&broker, "named", &old, &["--encoding", "windows-1252"]).code(0);
     assert_eq!(values(&broker, "named"), ["1;Jürgen"]);
 
-    // The same through a pipe, and from what a shell opens.
+    // The same through a pipe, and with stdin redirected from a file.
     broker.run(&["topic", "create", "piped"]).code(0);
     broker
         .run_with(&["produce", "piped"], table)

@@ -1,4 +1,4 @@
-//! `logctl consume` and `logctl tail`: from where to where, and in which form.
+//! `logctl consume` and `logctl tail`: start and end positions, and output formats.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
@@ -33,7 +33,7 @@ fn reading_ends_where_it_was_told_to() {
     read(&["--until", "soon"]).code(2).says("2026-12-17");
     read(&["--until", "end", "-g", "readers"]).code(2);
 
-    // An offset that has not come is waited for.
+    // The command waits for an end offset that the log has not reached yet.
     let mut child = broker.spawn(&["consume", "numbers", "-p", "0", "--until", "6"]);
     let mut out = BufReader::new(child.stdout.take().expect("its stdout"));
     let mut line = String::new();
@@ -162,7 +162,7 @@ pub fn terminal(broker: &Broker, line: &str) -> Command {
     command
 }
 
-/// All that a command shows there.
+/// The output of a command on a terminal.
 fn on_terminal(broker: &Broker, line: &str) -> String {
     let output = terminal(broker, line).output().expect("`script` runs");
     assert!(output.status.success(), "{output:?}");

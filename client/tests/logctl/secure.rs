@@ -1,4 +1,4 @@
-//! `logctl` and a broker that asks who connects, at its port for clients and at the one for operators.
+//! `logctl` against a broker that requires authentication, on its Kafka port and its gRPC port.
 
 use std::fs;
 use std::num::NonZeroU32;
@@ -19,7 +19,7 @@ use crate::ca::run;
 
 const PASSWORD: &str = "one, two";
 
-/// Gives a user a password, as somebody who may do everything.
+/// Sets a user's password, as a super user.
 async fn add_user(address: &str, folder: &Path, user: &str) {
     let tls = Tls::read(folder).expect("certificates");
     let patience = Duration::from_secs(10);

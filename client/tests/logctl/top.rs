@@ -19,7 +19,7 @@ fn ask(cluster: &Cluster, number: u16, line: &[&str]) -> Ended {
     cluster.run(&[line, &["--rpc", &rpc]].concat())
 }
 
-/// The broker's view of all brokers, once `wanted` holds for their rows.
+/// The broker's view of all brokers, once `condition` holds for their rows.
 fn top_until(cluster: &Cluster, number: u16, wanted: impl Fn(&[Value]) -> bool) -> Value {
     let begun = Instant::now();
     loop {

@@ -289,7 +289,7 @@ fn a_topic_that_is_gone_meanwhile_is_an_error_at_once() {
     let hour = Duration::from_secs(3600);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
-        // Who tries again here does so for an hour.
+        // A retry would last an hour, so the test would hang.
         let client = Client::builder([broker.addr.as_str()]).retry(RetryPolicy::until(hour));
         let admin = client.connect().await.expect("it is there").admin();
         let is_gone = |error: AdminError| {

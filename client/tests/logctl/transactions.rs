@@ -86,7 +86,7 @@ fn records_and_offsets_are_committed_together_or_not_at_all() {
             tries += 1;
             match tries % 4 {
                 1 => {
-                    // What is not sent yet never is.
+                    // An abort drops unsent records, so the test waits until they are stored.
                     for copy in copies {
                         copy.await.expect("it is stored");
                     }

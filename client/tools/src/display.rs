@@ -65,7 +65,7 @@ pub fn config_meaning(name: &str, value: &str, bytes: fn(u64) -> String) -> Opti
     }
 }
 
-/// Milliseconds in words. What is longer than calendars go has no end.
+/// Formats milliseconds in words. A span too long for the calendar is shown as "no limit".
 fn span(milliseconds: i64) -> String {
     let to_days = SpanRound::new().largest(Unit::Day).days_are_24_hours();
     let span = Span::new().try_milliseconds(milliseconds);

@@ -25,7 +25,7 @@ type Staged = StagedOperation<()>;
 /// The number that an operation gets when it enters the commit queue.
 pub(crate) type LastOperation = Arc<OnceLock<u64>>;
 
-/// Where so many operations at the front of a backlog go.
+/// Where the given number of operations at the front of a backlog go.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Route {
     Wal(usize),
@@ -36,7 +36,7 @@ pub(super) enum Route {
 pub(crate) struct Backlog {
     /// Entries, and the operations that begin their segments.
     staged: VecDeque<Staged>,
-    /// The number of operations that have left.
+    /// The number of operations that have moved to the commit queue.
     released: u64,
     /// Payload appended since the log was last idle or released something.
     recent_bytes: u64,
@@ -170,7 +170,7 @@ impl Backlog {
         })
     }
 
-    /// False if the extent's entries have left meanwhile.
+    /// False if the extent's entries have moved to the commit queue meanwhile.
     pub(super) fn begins_with(&self, extent: &Extent) -> bool {
         self.released == extent.released_before
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub(crate) struct BypassQueue<L> {
     lists: Mutex<BypassLists<L>>,
     can_start: Condvar,
-    /// The committer has not yet looked at a waiting log.
+    /// Set until the committer has seen a newly waiting log.
     pub has_news: AtomicBool,
 }
 
@@ -17,7 +17,7 @@ struct BypassLists<L> {
     waiting: Vec<Arc<L>>,
     /// Logs take turns, one extent each.
     ready: VecDeque<Arc<L>>,
-    /// Oldest first, beside the number of the next operation when the write began.
+    /// Oldest first, each with the number of the next operation when its write began.
     writing: Vec<(Arc<L>, u64)>,
     is_closed: bool,
 }

@@ -43,7 +43,8 @@ fn entry(index: u64, length: usize) -> Entry {
     }
 }
 
-/// The copier is late, as it always is a little: what it has not brought yet goes along with an extent.
+/// The copier lags, as it always does a little, so an extent also carries the payloads that were
+/// not yet copied.
 #[test]
 fn a_file_never_has_a_gap_and_a_power_cut_takes_nothing_acknowledged() {
     for (power, late) in (1..90).flat_map(|power| [(power, 3), (power, 7)]) {

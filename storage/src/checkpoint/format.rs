@@ -46,20 +46,20 @@ pub(crate) fn set_last_op(bytes: &mut [u8], op: u64) {
 const SEALED: u8 = 1;
 const CLEAN: u8 = 2;
 
-/// A segment's description, as stored in the operation that puts it in place of others.
+/// Encodes a segment's description for the `Rewrite` operation.
 pub(crate) fn encode_segment(segment: &Segment) -> Bytes {
     let mut put = Put::default();
     put_segment(&mut put, segment);
     put.0.into()
 }
 
-/// `None` if the bytes are not a segment's.
+/// `None` if the bytes are not a valid segment description.
 pub(crate) fn decode_segment(bytes: &Bytes) -> Option<SegmentImage> {
     let mut take = Take(bytes.clone());
     take_segment(&mut take).filter(|_| take.is_empty())
 }
 
-/// A base, as stored in the operation that installs it and as offered to another disk.
+/// Encodes a base for the `Replace` operation, and as the manifest of a transfer to another disk.
 pub(crate) fn encode_base<'a>(
     segments: impl Iterator<Item = &'a Segment>,
     terms: &[TermStart],
@@ -71,7 +71,7 @@ pub(crate) fn encode_base<'a>(
     put.0.into()
 }
 
-/// `None` if the bytes are not a base's.
+/// `None` if the bytes are not a valid base.
 pub(crate) fn decode_base(bytes: &Bytes) -> Option<(Vec<SegmentImage>, Vec<TermStart>)> {
     let mut take = Take(bytes.clone());
     let segments = take.list(take_segment)?;
@@ -107,14 +107,14 @@ fn put_segment(put: &mut Put, s: &Segment) {
     put.u8(flag(s.sealed, SEALED) | flag(s.clean, CLEAN));
 }
 
-/// What a checkpoint says of a segment.
+/// A segment's description in a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentImage {
-    /// No other segment of the disk ever has it.
+    /// Unique among all segments that this disk ever had.
     pub id: u64,
     pub base_offset: i64,
     pub base_index: u64,
-    /// What is present: the files may hold more.
+    /// The number of entries that belong to the log. The files may hold more.
     pub rows: u64,
     pub bytes: u64,
     pub last: EntryId,
@@ -125,7 +125,7 @@ pub struct SegmentImage {
     pub clean: bool,
 }
 
-/// What a checkpoint says of a log.
+/// A log's state in a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogImage {
     pub key: LogKey,
@@ -139,14 +139,14 @@ pub struct LogImage {
     /// Payloads of control entries, by index.
     pub control: BTreeMap<u64, Bytes>,
     pub segments: Vec<SegmentImage>,
-    /// What is left of purged entries, oldest first.
+    /// The segments of purged entries, oldest first.
     pub base: Vec<SegmentImage>,
-    /// The disk's number of the last operation in it.
+    /// The number of the last operation that the image includes.
     pub last_op: u64,
 }
 
 impl LogImage {
-    /// Of a log that holds nothing.
+    /// The image of an empty log.
     pub(crate) fn of(key: LogKey) -> Self {
         Self {
             key,
@@ -264,11 +264,11 @@ fn state_of(image: LogImage, engine: &Engine) -> State {
     }
 }
 
-/// The file's head, read before there is an engine.
+/// A checkpoint file with its header decoded. The logs can be opened only once there is an engine.
 #[derive(Debug, Clone)]
 pub(crate) struct Head {
     pub position: Position,
-    /// Operations up to this number are in the images or before them.
+    /// The images include all operations up to this number.
     pub last_op: u64,
     version: u32,
     body: Bytes,
@@ -300,7 +300,7 @@ impl Head {
         })
     }
 
-    /// The logs as they were; `None` if they do not decode.
+    /// The logs' states; `None` if they do not decode.
     pub fn logs(&self, engine: &Engine) -> Option<Vec<State>> {
         let images = self.images();
         images.map(|i| i.map(|i| state_of(i, engine))).collect()

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The segments whose writeback starts together.
 const STEP_SEGMENTS: usize = 8;
 
-/// So few segments are left to the sync.
+/// Up to this many segments are left to the sync without pacing.
 const UNPACED_SEGMENTS_MAX: usize = 32;
 
 /// The pauses between steps, for 800 and 200 writes per second.

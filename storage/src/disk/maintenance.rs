@@ -14,7 +14,8 @@ use tracing::{debug, warn};
 pub(super) const SLEEP_MIN: Duration = Duration::from_millis(100);
 pub(super) const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// Deleted files are freed for at most so long, then others have the disk for as long: a topic may have thousands.
+/// The trash is emptied in slices of at most this long, with equally long pauses for other I/O. A
+/// deleted topic may have thousands of files.
 const REMOVAL: Duration = Duration::from_millis(20);
 
 impl DiskInner {
@@ -125,7 +126,7 @@ pub(super) fn prepare_ahead(engine: &Engine) {
         Err(error) if is_shortage(&error) => {
             debug!(%error, "could not prepare the next write-ahead file");
         }
-        // A sync may have failed, and those are never tried again.
+        // A sync may have failed, and syncs are never retried.
         Err(error) => engine.poison(format!(
             "making a file ready in {}: {error}",
             engine.wal_files.folder.dir.display()

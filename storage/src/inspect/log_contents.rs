@@ -1,4 +1,5 @@
-//! Reads what recovery would give a log's owner: the last captured state, and the data entries behind it.
+//! Reads what recovery would give a log's owner: the last captured state, and the data entries
+//! after it.
 
 use super::placed::Following;
 use super::{Directory, Finding, LogImage};
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 #[non_exhaustive]
 pub struct LogContents {
     pub captured: Option<Captured>,
-    /// The data entries behind the captured state, with their payloads, by index.
+    /// The data entries after the captured state, with their payloads, by index.
     pub entries: BTreeMap<u64, (Row, Bytes)>,
 }
 

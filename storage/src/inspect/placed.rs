@@ -1,6 +1,5 @@
-//! Payloads that only a segment has, behind the last checkpoint: where they lie, as the write-ahead log tells it.
-//!
-//! Not here: what recovery does with them (`crate::recovery::placed`).
+//! Uses the WAL to locate the payloads that have bypassed it since the last checkpoint. Recovery
+//! does the same in `crate::recovery::bypassed`.
 
 use super::{Directory, Finding, LogImage};
 use crate::segment::ledger::Row;
@@ -10,18 +9,19 @@ use crate::{Kind, LogKey};
 use bytes::Bytes;
 use std::path::PathBuf;
 
-/// One log, as far as its operations were followed.
+/// The bypassed payloads of one log, according to the operations applied so far.
 #[derive(Debug)]
 pub(super) struct Following {
     folder: PathBuf,
     /// Operations up to this one are in the checkpoint.
     last_op: u64,
-    /// The growing segment's `.log`, and where its next payload begins.
+    /// The active segment's `.log`, and where its next payload begins.
     segment: PathBuf,
     end: u64,
-    /// Placed entries that are still there.
+    /// The bypassed entries that were not truncated or purged since.
     rows: Vec<(PathBuf, Row)>,
-    /// What recovery writes again, see [`crate::wal::group::close_edge`].
+    /// The partial blocks that recovery would restore. See
+    /// [`crate::wal::group::encode_partial_block`].
     edges: Vec<(PathBuf, u64, Bytes)>,
 }
 

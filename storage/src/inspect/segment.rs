@@ -1,8 +1,7 @@
-//! One segment read row by row, by its files alone.
+//! Reads a segment entry by entry, from its files alone, with small `pread` calls.
 //!
-//! Promise: a row or a payload that is returned matches its checksum. Reads with `pread` in small pieces.
-//! Not here: which rows are present. Without a checkpoint a file's rows end at the first that does
-//! not validate.
+//! Every index entry and payload that is returned matches its checksum. Only a checkpoint knows
+//! which entries belong to the log; without one, a segment ends at its first invalid index entry.
 
 use super::Finding;
 use crate::LogKey;
@@ -12,10 +11,10 @@ use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Rows read at once.
+/// The index entries that one read fetches.
 const ROWS_AT_ONCE: usize = 1024;
 
-/// A segment that is only read.
+/// A read-only view of a segment.
 #[derive(Debug)]
 pub struct SegmentReader {
     pub key: LogKey,
@@ -31,11 +30,11 @@ pub struct SegmentReader {
     ledger: Arc<dyn VfsFile>,
 }
 
-/// A row and where it lies.
+/// An index entry and its position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentRow {
     pub row: Row,
-    /// In the ledger.
+    /// The position in the index file.
     pub at: u64,
 }
 
@@ -43,7 +42,7 @@ impl SegmentReader {
     /// Opens the segment that a `.log` or an `.idx` file belongs to.
     ///
     /// # Errors
-    /// If there is no ledger, or its header is damaged.
+    /// If there is no index file, or its header is corrupt.
     pub fn open(fs: &Arc<dyn Vfs>, path: &Path) -> Result<SegmentReader, Finding> {
         let (log_path, ledger_path) = (path.with_extension("log"), path.with_extension("idx"));
         let how = Open {
@@ -87,12 +86,12 @@ impl SegmentReader {
         })
     }
 
-    /// Rows the file has room for.
+    /// The number of index entries that fit into the file.
     pub fn rows_max(&self) -> u64 {
         (self.ledger_bytes / ROW_BYTES as u64).saturating_sub(1)
     }
 
-    /// The first `count` rows, one by one; a finding in place of each that does not validate.
+    /// The first `count` index entries, with a finding in place of each invalid one.
     pub fn rows(&self, count: u64) -> impl Iterator<Item = Result<SegmentRow, Finding>> + '_ {
         let seed = row_seed(self.key);
         let mut piece = Vec::new();
@@ -138,7 +137,7 @@ impl SegmentReader {
         Ok(bytes)
     }
 
-    /// The rows up to the first one that does not validate: all that a file tells by itself.
+    /// The index entries up to the first invalid one.
     pub fn valid_rows(&self) -> impl Iterator<Item = SegmentRow> + '_ {
         self.rows(self.rows_max()).map_while(Result::ok)
     }

@@ -1,9 +1,8 @@
-//! Everything in a directory checked against everything that is known of it.
+//! Checks all files of a data directory for corruption, without repairing any.
 //!
-//! Promise: everything that recovery or a read would refuse is found here; what a crash leaves is
-//! at most a note. The checkpoint says what must be in the segments, the write-ahead log what may
-//! have been removed since.
-//! Not here: repair.
+//! It finds everything that recovery or a read would refuse. The normal remains of a crash are at
+//! most a note. The checkpoint says what the segments must hold, and the WAL says what may have
+//! been removed since.
 
 use super::placed::Following;
 use super::{Change, Directory, Finding, LogImage, SegmentImage, SegmentReader};
@@ -23,7 +22,7 @@ pub enum Place {
     WriteAheadLog,
 }
 
-/// A data entry whose checksum is right. What is in it is the caller's to check.
+/// A data entry with a valid checksum, for the caller to check its contents.
 #[derive(Debug)]
 pub struct Payload<'a> {
     pub key: LogKey,
@@ -34,7 +33,7 @@ pub struct Payload<'a> {
     pub bytes: Bytes,
 }
 
-/// What was looked at.
+/// Counts of what was verified.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Verified {
     pub logs: u64,
@@ -53,11 +52,11 @@ struct Gone {
     after: Option<u64>,
     /// Segments up to this index moved into the base, and those without records were dropped.
     settled: Option<u64>,
-    /// Below this offset nothing of the base stays.
+    /// The base's segments below this offset were dropped.
     floor: Option<i64>,
-    /// First and last index of what was put in a new segment.
+    /// The first and last index of each rewritten range.
     rewritten: Vec<(u64, u64)>,
-    /// The new segments that no later operation takes away again.
+    /// The new segments that no later operation removes.
     new: Vec<SegmentImage>,
 }
 
@@ -115,7 +114,7 @@ impl Gone {
     }
 }
 
-/// True if nothing of a segment of the base is left after a change.
+/// Whether a change removes a segment of the base.
 fn takes_away(change: &Change, segment: &SegmentImage) -> bool {
     match change {
         Change::Delete
@@ -150,7 +149,7 @@ struct Verifier<'a> {
     look: &'a mut Look<'a>,
     tell: &'a mut Tell<'a>,
     gone: HashMap<LogKey, Gone>,
-    /// Where their payloads lie that only segments have.
+    /// The payloads that are only in segments.
     following: HashMap<LogKey, Following>,
     /// Logs that the write-ahead log mentions.
     spoken_of: HashSet<LogKey>,
@@ -158,8 +157,8 @@ struct Verifier<'a> {
 }
 
 impl Directory {
-    /// Checks all of it. `look` sees each payload once and may say what is wrong with it; `tell` is told each
-    /// finding as it is made.
+    /// Verifies the whole directory. `check_payload` sees each payload once, and may return what is
+    /// wrong with it. `report` receives each finding as it is made.
     pub fn verify<'a>(
         &'a self,
         look: &'a mut dyn FnMut(&Payload<'_>) -> Option<String>,
@@ -324,12 +323,13 @@ impl Verifier<'_> {
         }
     }
 
-    /// Segments that operations after the checkpoint have put in the place of others.
+    /// Checks the segments that operations after the checkpoint have installed.
     fn rewritten(&mut self) {
         let logs: Vec<_> = self.gone.iter().map(|(k, g)| (*k, g.new.clone())).collect();
         for (key, segments) in logs {
             for segment in segments {
-                // What its control entries say is in the write-ahead log, or was looked at with the checkpoint.
+                // The payloads of its control entries are in the WAL, or were checked with the
+                // checkpoint.
                 let image = LogImage {
                     purged: Some(segment.last),
                     ..LogImage::of(key)
@@ -411,7 +411,8 @@ impl Verifier<'_> {
         }
     }
 
-    /// Checks the rows and payloads that must be there; returns the last row if all of them are.
+    /// Checks the index entries and payloads that must exist. Returns the last index entry, unless
+    /// it is missing or invalid.
     fn rows(
         &mut self,
         image: &LogImage,
@@ -437,7 +438,7 @@ impl Verifier<'_> {
         for row in reader.rows(there) {
             last = None;
             let Some(found) = self.tell_if(row) else {
-                // The rows after it are at their fixed places nevertheless.
+                // Index entries have fixed positions, so the later ones can still be read.
                 next = None;
                 continue;
             };
@@ -485,14 +486,15 @@ impl Verifier<'_> {
         }
     }
 
-    /// Folders and segments that no log refers to.
+    /// Reports the segments that no log refers to.
     fn strangers(&mut self, known: &HashMap<LogKey, HashSet<PathBuf>>) {
         let Some(folders) = self.tell_if(self.dir.log_folders()) else {
             return;
         };
         for key in folders {
             if self.spoken_of.contains(&key) {
-                // Segments made after the checkpoint: the write-ahead log has what is in them.
+                // These segments may have been created after the checkpoint, and the WAL has their
+                // contents.
                 continue;
             }
             let Some(segments) = self.tell_if(self.dir.segments(key)) else {
@@ -508,7 +510,7 @@ impl Verifier<'_> {
     }
 }
 
-/// What the next row must say.
+/// The values that the next index entry must have.
 struct Next {
     id: EntryId,
     offset: i64,

@@ -1,10 +1,9 @@
-//! When a segment was last written to: its age if none of its records has a timestamp.
+//! Tracks when a segment was last written to, which is its age if none of its records has a
+//! timestamp. `retention` uses the result.
 //!
-//! Promise: a segment never seems older than it is by more than the clock's error when this start
-//! first looked at files of an earlier one. After that look only the steady clock counts, so a
-//! clock that jumps makes nothing older. Clocks are arguments. The log's owner calls
-//! [`Log::look_at_ages`] from time to time.
-//! Not here: what is too old (see `retention`).
+//! The wall clock is compared with file times only at the first check after a start. From then on
+//! the monotonic clock measures the age, so a jump of the wall clock does not make a segment older.
+//! The log's owner calls [`Log::update_segment_ages`] periodically, and passes both clocks.
 
 use crate::log::Log;
 use crate::log::state::Segment;
@@ -13,8 +12,8 @@ use std::collections::HashMap;
 use std::time::{Instant, UNIX_EPOCH};
 
 impl Segment {
-    /// The newest record's timestamp. If no record has one: the time of the last write, or -1
-    /// before the first look at it.
+    /// The newest record's timestamp. If no record has one, this is the time of the last write, or
+    /// -1 until that has been determined.
     pub fn newest_ms(&self) -> i64 {
         let looked = self.look.filter(|look| look.rows == self.rows);
         match self.max_timestamp {
@@ -23,7 +22,8 @@ impl Segment {
         }
     }
 
-    /// As [`Segment::newest_ms`], for a copy that is to be as old as this one.
+    /// Like [`Segment::newest_ms`], but falls back to the file's time, so that a copy keeps the
+    /// segment's age.
     pub fn age_for_copies(&self) -> i64 {
         match self.newest_ms() {
             ..0 => self.file_written_ms().unwrap_or(-1),
@@ -32,7 +32,7 @@ impl Segment {
     }
 
     fn file_written_ms(&self) -> Option<i64> {
-        // Every entry has its row in the ledger, one without bytes too.
+        // The index file's time is used, because even an entry without a payload is written there.
         let written = self.file.modified().ok()?;
         let since = written.duration_since(UNIX_EPOCH).ok()?;
         i64::try_from(since.as_millis()).ok()
@@ -45,9 +45,9 @@ impl Segment {
 }
 
 impl Log {
-    /// Finds the last write of each segment without timestamps; [`Log::segments`] reports it
-    /// afterwards. Call it from time to time: a write is taken to be as old as the first look that
-    /// finds it. May touch the disk.
+    /// Estimates the last write of each segment without timestamps, which [`Log::segments`] then
+    /// reports. Call it periodically: a write is dated to the first call that sees it. May touch
+    /// the disk.
     pub fn look_at_ages(&self, now_ms: i64, at: Instant) {
         let timeless: Vec<Segment> = {
             let state = self.0.state.lock();

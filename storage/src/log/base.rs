@@ -1,10 +1,8 @@
-//! The base: what lies below a log's Raft log, found by offset alone.
+//! The base of a log: the segments below its Raft log, which are searched by offset only.
 //!
-//! Promise: a reader finds a segment that moves here from the Raft log in one of the two, never in
-//! neither.
-//! Invariant: a segment of the base is completely in its files, and is replaced or dropped as a
-//! whole; its rows may have holes.
-//! Not here: writing one anew (see `rewrite`), giving it to another disk (see `files`).
+//! A base segment is completely in its files, and is replaced or dropped as a whole. Its entries
+//! may have gaps. While a segment moves from the Raft log to the base, a reader always finds it in
+//! one of the two. `rewrite` compacts the base, and `transfer` sends it to another disk.
 
 use crate::EntryId;
 use crate::error::ReadError;
@@ -16,7 +14,7 @@ use crate::segment::ledger::Row;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// What lies below a log's Raft log, and the terms it was written in.
+/// The segments below a log's Raft log, and the terms in which they were written.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Base {
     pub segments: Vec<Segment>,
@@ -87,7 +85,8 @@ impl State {
         files(dropped)
     }
 
-    /// Puts a segment of the base in the place of those that hold the same entries; `None` if there are none.
+    /// Replaces the base's segments that cover the same entries as `new`. Returns `None` if there
+    /// are none.
     pub fn rewrite(&mut self, new: &Segment) -> Option<Dropped> {
         let begins = |s: &Segment| s.file.base_index == new.file.base_index;
         let from = self.base.iter().position(begins)?;
@@ -121,16 +120,17 @@ impl State {
 
 /// Where an offset is.
 enum Below {
-    /// In the base, in a row of this segment.
+    /// In the base, at this ordinal of this segment.
     At(Segment, u64),
     /// In the Raft log, from this offset on.
     No(i64),
 }
 
 impl Segment {
-    /// All of its rows, which are in its files unless a full disk stopped recovery.
+    /// The segment's entry count and index. Fails if a full disk kept recovery from writing all its
+    /// entries.
     pub fn whole(&self) -> Result<(u64, Ledger), ReadError> {
-        // Checked first: a ledger that does not even have a header yet is unwritten, not damaged.
+        // Checked first, because an index without a header is unwritten rather than corrupt.
         if self.file.written_rows() < self.rows {
             let path = self.file.ledger_path.clone();
             return Err(ReadError::Moved { path });

@@ -1,12 +1,13 @@
-//! Segment files on their way to another disk: what lies below a log's entries, for a replica that needs it.
+//! Transfers the segment files below a snapshot to a replica on another disk. The caller transports
+//! and paces the chunks.
 //!
-//! Promise: files are compared with the offer, row by row and payload by payload, and made durable
-//! before they can be installed. Until then no log uses them, and a copy that is given up leaves
-//! nothing behind.
-//! Invariant: pieces come in one order (each segment's ledger, then its `.log`), so one position says how
-//! far a copy has come, and a copy that was interrupted goes on from there.
-//! A sender keeps what it offered: files that are rewritten or dropped meanwhile stay readable for it.
-//! Not here: how pieces travel, and how fast.
+//! The sender describes the files in a manifest. The receiver checks every index entry and payload
+//! against it, and syncs the files, before they can be installed. An abandoned transfer leaves no
+//! files behind.
+//!
+//! Chunks have a fixed order (each segment's index, then its `.log`), so one position describes the
+//! progress, and an interrupted transfer resumes from it. The sender pins its files, which stay
+//! readable even if they are rewritten or dropped meanwhile.
 
 use crate::checkpoint::format::{SegmentImage, decode_base, encode_base, segment_of};
 use crate::copy_queue::Job;
@@ -21,7 +22,7 @@ use crate::{EntryId, Part, Want};
 use bytes::Bytes;
 use std::io::IoSlice;
 
-/// Far more than any log has: an offer of more is refused.
+/// The limit for a manifest, far above the size of any real log.
 const SEGMENTS_MAX: usize = 1 << 20;
 
 impl Want {
@@ -31,7 +32,7 @@ impl Want {
         position: 0,
     };
 
-    /// Where to go on after a piece of a segment with so many rows and bytes.
+    /// The position after a chunk, in a segment with this many entries and bytes.
     fn after(self, piece_bytes: usize, rows: u64, bytes: u64) -> Want {
         let position = self.position + piece_bytes as u64;
         let (part, segment) = match self.part {
@@ -49,17 +50,18 @@ impl Want {
     }
 }
 
-/// Checked by [`check_offer`]: it does not overflow.
+/// Cannot overflow, because [`check_manifest`] limits the count.
 fn ledger_bytes(rows: u64) -> u64 {
     (rows + 1) * ROW_BYTES as u64
 }
 
-/// What a log offers another disk.
+/// The sending side of a transfer.
 #[derive(Debug)]
 pub struct Outgoing {
     log: Log,
     offer: Bytes,
-    /// Pinned, and mapped only when they are read. Their files may be longer than what is offered.
+    /// Pinned, and mapped only when they are read. Their files may be longer than the manifest
+    /// says.
     segments: Vec<Segment>,
 }
 
@@ -72,8 +74,8 @@ impl Drop for Outgoing {
 }
 
 impl Log {
-    /// Everything up to and including `upto`, as files; `None` if there is nothing. Blocks on the
-    /// disk.
+    /// Prepares to send everything up to and including `upto`. Returns `None` if there is nothing
+    /// to send. Blocks on the disk.
     ///
     /// # Errors
     /// If `upto` lies inside the base by now, or the files cannot be read.
@@ -92,12 +94,11 @@ impl Log {
         if start >= next_offset {
             return Ok(None);
         }
-        // A copied segment keeps its age. The part of a segment that still grows is as new as its
-        // copy.
+        // A copied segment keeps its age. A part of the active segment is as new as its copy.
         let age = |s: &mut Segment| s.max_timestamp = s.age_for_copies();
         segments.iter_mut().for_each(age);
-        // `upto` may lie inside a segment here: another replica chose it, whose segments end
-        // elsewhere.
+        // `upto` may lie inside a segment, because it was chosen by another replica, whose segments
+        // end elsewhere.
         let part = self.0.noted(part)?;
         let segments: Vec<Segment> = segments.into_iter().chain(part).collect();
         if segments.last().is_none_or(|s| s.next_offset != next_offset) {
@@ -121,10 +122,10 @@ impl Log {
         }))
     }
 
-    /// Starts to receive the files of an offer.
+    /// Starts to receive the files of a manifest.
     ///
     /// # Errors
-    /// If the offer is not valid.
+    /// If the manifest is invalid.
     pub fn incoming(&self, upto: EntryId, offer: &Bytes) -> Result<Incoming, FilesError> {
         let (segments, terms) =
             decode_base(offer).ok_or(FilesError::Offer("it does not decode"))?;
@@ -148,22 +149,22 @@ impl Outgoing {
         &self.offer
     }
 
-    /// Of payloads.
+    /// The total size of the payloads.
     pub fn bytes(&self) -> u64 {
         self.segments.iter().map(|s| s.bytes).sum()
     }
 
-    /// What a receiver wants once it has taken a piece of so many bytes; `None` after the last.
+    /// The position that follows a chunk of `bytes` bytes; `None` after the last chunk.
     pub fn after(&self, piece: Want, bytes: usize) -> Option<Want> {
         let segment = self.segments.get(piece.segment as usize)?;
         let next = piece.after(bytes, segment.rows, segment.bytes);
         ((next.segment as usize) < self.segments.len()).then_some(next)
     }
 
-    /// The piece that begins where a receiver wants it, of at most `bytes_max`. Touches the disk.
+    /// Reads the chunk at a position, of at most `bytes_max`. Touches the disk.
     ///
     /// # Errors
-    /// If there is no such place, or it cannot be read; that fences the log.
+    /// If the position does not exist, or the read fails. Corruption fences the log.
     pub fn piece(&self, want: Want, bytes_max: usize) -> Result<Bytes, FilesError> {
         let segment = self.segments.get(want.segment as usize);
         let Segment {
@@ -189,7 +190,7 @@ impl Outgoing {
     }
 }
 
-/// No segment has more rows or bytes than this: an offer of more is refused.
+/// The limits for one segment of a manifest.
 const ROWS_MAX: u64 = 1 << 32;
 const BYTES_MAX: u64 = 1 << 40;
 
@@ -205,7 +206,7 @@ fn check_offer(segments: &[SegmentImage]) -> Result<(), FilesError> {
     let ordered = |s: &SegmentImage| {
         let small = s.rows <= ROWS_MAX && s.bytes <= BYTES_MAX;
         let in_order = 0 <= s.base_offset && s.base_offset <= s.next_offset;
-        // There cannot be more rows than entries.
+        // A segment cannot have more index entries than the Raft indexes that it spans.
         let entries = s.last.index.checked_sub(s.base_index);
         s.sealed && small && in_order && entries.is_some_and(|n| s.rows <= n.saturating_add(1))
     };
@@ -216,7 +217,7 @@ fn check_offer(segments: &[SegmentImage]) -> Result<(), FilesError> {
     }
 }
 
-/// The Raft log continues after `upto`, so the offer must not describe later entries.
+/// The Raft log continues after `upto`, so the manifest must not describe later entries.
 fn check_within_snapshot(
     segments: &[SegmentImage],
     terms: &[TermStart],
@@ -232,8 +233,7 @@ fn check_within_snapshot(
     Ok(())
 }
 
-/// Files of an offer as they arrive. If this is dropped before they are installed, they are
-/// removed.
+/// The receiving side of a transfer. Dropping it before the files are installed removes them.
 #[derive(Debug)]
 pub struct Incoming {
     log: Log,
@@ -247,7 +247,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// No files yet, for segments that are written here.
+    /// An empty set of files, for segments that an import writes locally.
     pub(super) fn empty(log: Log) -> Self {
         Self {
             log,
@@ -273,21 +273,21 @@ impl Incoming {
         self.upto
     }
 
-    /// True if this is the offer whose files are being received.
+    /// Whether this is the transfer of the given manifest.
     pub fn is_of(&self, upto: EntryId, offer: &Bytes) -> bool {
         self.upto == upto && self.offer == *offer
     }
 
-    /// Where to go on; `None` if everything is here.
+    /// The position of the next chunk; `None` if the transfer is complete.
     pub fn want(&self) -> Option<Want> {
         ((self.next.segment as usize) < self.segments.len()).then_some(self.next)
     }
 
-    /// Takes the piece that begins at `at`; one that is not wanted (any more) is ignored. Blocks on
-    /// the disk.
+    /// Writes the chunk that begins at `at`. A chunk at any position but the next is ignored.
+    /// Blocks on the disk.
     ///
     /// # Errors
-    /// If it cannot be written, or a segment is not what it should be.
+    /// If it cannot be written, or a segment does not match the manifest.
     pub fn take(&mut self, at: Want, bytes: &[u8]) -> Result<(), FilesError> {
         let Some(want) = self.want().filter(|w| *w == at && !bytes.is_empty()) else {
             return Ok(());
@@ -326,7 +326,7 @@ impl Incoming {
         Ok(())
     }
 
-    /// Waits until the device has written the records that were taken so far.
+    /// Waits until the device has written the records received so far.
     ///
     /// # Errors
     /// If the sync fails. The copy must then be dropped.
@@ -334,7 +334,7 @@ impl Incoming {
         Ok(self.growing.as_ref().map_or(Ok(()), NewFiles::sync_log)?)
     }
 
-    /// Ends a segment that has arrived: makes it durable, and checks that it is what was offered.
+    /// Syncs a completely received segment, and checks it against the manifest.
     fn finish(&mut self, image: &SegmentImage) -> Result<(), FilesError> {
         let Some(growing) = self.growing.take() else {
             return Ok(());
@@ -385,7 +385,8 @@ impl Drop for Incoming {
     }
 }
 
-/// Compares every row and payload with its checksum, and the whole segment with the offer.
+/// Compares every index entry and payload with its checksum, and the whole segment with the
+/// manifest.
 fn check_content(segment: &Segment) -> Result<(), FilesError> {
     let mut next_offset = segment.file.base_offset;
     let mut position = 0;

@@ -69,7 +69,7 @@ impl LogInner {
         self.release(state, state.backlog.len());
     }
 
-    /// Closes the log to its readers and writers after damage was seen.
+    /// Closes the log to readers and writers after corruption was found.
     pub fn fence(&self, damage: &Damage) {
         let mut state = self.state.lock();
         // A deleted log has dropped its uncopied entries, which looks like damage to a late reader.
@@ -80,7 +80,7 @@ impl LogInner {
         }
     }
 
-    /// The state, if the log may be changed.
+    /// Locks the state, unless the log or its disk refuses changes.
     pub fn to_write(&self) -> Result<MutexGuard<'_, State>, WriteError> {
         self.engine.status.check()?;
         let state = self.state.lock();

@@ -1,11 +1,9 @@
-//! The two files of a segment that the copier does not write: they are complete, then durable, then
-//! named by an operation.
+//! Creates the two files of a segment that the copier does not write: for a rewrite, an import or a
+//! transfer.
 //!
-//! Invariant: both files, their names and their folder are synced before anybody is told of them. A
-//! failed sync is final: the disk is poisoned. Files that are given up are removed. A deleted log
-//! gets no new files, so that segment numbers tell its files from those of a later log of the same
-//! key (see `trash`).
-//! Not here: what is in them (`rewrite`, `files`).
+//! Both files and their directory are synced before a WAL operation refers to them. A failed sync
+//! poisons the disk. Abandoned files are removed. A deleted log gets no new files, so that segment
+//! ids distinguish its files from those of a later log with the same key (see `trash`).
 
 use crate::engine::Engine;
 use crate::error::{FilesError, RewriteError, WriteError};
@@ -60,7 +58,7 @@ pub(crate) struct NewFiles {
 }
 
 impl NewFiles {
-    /// Creates both, under a number that no other segment has, and their folder if it is not there.
+    /// Creates both files with a new segment id, and their directory if needed.
     pub fn create(of: &Log, base_offset: i64, base_index: u64) -> Result<Self, NewFilesError> {
         let engine = &of.0.engine;
         let _making = engine.making.lock();
@@ -108,8 +106,8 @@ impl NewFiles {
         synced.map_err(|(path, source)| self.sync_failed(&path, source))
     }
 
-    /// Begins to bring payloads to the medium that were just written. All at once, in the end, they would hold up
-    /// whoever syncs meanwhile.
+    /// Starts the writeback of payloads that were just written. Writing them all at the end would
+    /// delay concurrent syncs.
     pub fn begin_sync(&self, written: Range<u64>) -> Result<(), NewFilesError> {
         let block = BLOCK_BYTES as u64;
         // The last block still grows, and would be written twice.
@@ -127,7 +125,7 @@ impl NewFiles {
 
     fn sync_failed(&self, path: &Path, source: io::Error) -> NewFilesError {
         if !is_shortage(&source) && !is_gone(&self.log_of, &source) {
-            // A failed sync is final, as everywhere: it is not tried again, and no later write is trusted.
+            // A failed sync is never retried, and no later write can be trusted.
             let why = format!("syncing {}: {source}", path.display());
             self.log_of.0.engine.poison(why);
         }
@@ -138,7 +136,7 @@ impl NewFiles {
         discard(&self.segment);
     }
 
-    /// The error for a failed write to one of them.
+    /// The error for a failed write to either file.
     pub fn failed(&self, source: io::Error) -> NewFilesError {
         failed(&self.log_of, "write", &self.segment.log_path, source)
     }

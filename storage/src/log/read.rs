@@ -1,10 +1,10 @@
-//! Reading: from an offset or an index to bytes, in the segments' maps and in the tail.
+//! Reads entries by offset or by Raft index, from the segments' memory maps and from the tail.
 //!
-//! Promise: whole entries, contiguous, in order. Checksums are compared for every row, for every
-//! payload that goes to a replica or through [`Log::read_verified`], and once for every payload from
-//! before this start.
-//! Invariant: maps are read without the log's lock, so a cold page never stalls an append.
-//! Not here: what may be read (the limit is the caller's).
+//! A read returns whole, consecutive entries, up to the caller's limit. Checksums are verified for
+//! every index entry, for every payload that goes to a replica or through [`Log::read_verified`],
+//! and once for every payload from before this start.
+//!
+//! Maps are read without the log's lock, so a page fault never stalls an append.
 
 mod by_index;
 
@@ -23,7 +23,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Segments are replaced rarely: a reader meets that once, if ever.
+/// Segments are rarely replaced, so a read seldom needs even one retry.
 const READ_TRIES: usize = 8;
 
 /// How far beyond an entry a read by index looks for pages that are not cached.
@@ -56,7 +56,7 @@ struct Piece {
 
 impl Piece {
     fn check(&self) -> Result<(), ReadError> {
-        // The caller has made sure that the piece is in memory.
+        // The caller has made sure that the range is in memory.
         let mut loaded = self.bytes.end;
         if !self.verifies {
             return self.file.check_loaded(&self.ordinals, loaded);
@@ -171,8 +171,8 @@ fn tail_from(state: &State, index: u64) -> impl Iterator<Item = &TailEntry> {
 }
 
 impl Segment {
-    /// Rows that are present and in the files. Called after the state was read, it covers every
-    /// entry that was not in the tail then.
+    /// The number of entries that belong to the log and are in the files. Called after the state
+    /// was read, it covers every entry that was not in the tail then.
     fn readable_rows(&self) -> u64 {
         self.rows.min(self.file.written_rows())
     }
@@ -193,7 +193,7 @@ impl Segment {
 }
 
 impl LogInner {
-    /// Passes a result on; damage fences the log.
+    /// Passes a result on, and fences the log if it reports corruption.
     pub fn noted<T>(&self, result: Result<T, ReadError>) -> Result<T, ReadError> {
         if let Err(ReadError::Damaged(damage)) = &result {
             self.fence(damage);
@@ -256,9 +256,9 @@ impl LogInner {
         if at < rows {
             return ledger.row(at).map(Some);
         }
-        // `before` is true for all rows in the files. The next entry is the one: in the tail, or in
-        // the files if it was copied since. A purge may have gone past the rows in the files, hence
-        // `max`.
+        // `before` is true for all entries in the files, so the next entry is the result. It is in
+        // the tail, or in the files if it was copied since. A purge may have gone past the entries
+        // in the files, hence `max`.
         self.row_at_or_after(segment.file.base_index + rows.max(from))
     }
 
@@ -293,8 +293,8 @@ impl LogInner {
         }
     }
 
-    /// Adds what one segment has from a row on; returns the row it stopped at, if there may be more
-    /// after it.
+    /// Adds a segment's entries from the ordinal `from` on. Returns the ordinal at which it
+    /// stopped, if the read can continue in the next segment.
     pub fn gather_segment(
         self: &Arc<Self>,
         segment: &Segment,
@@ -340,8 +340,8 @@ impl LogInner {
         Ok((to == rows).then_some(to))
     }
 
-    /// What is in memory is checked at once, what is not waits for [`ReadPlan::warm`]. While maps are scarce, the piece
-    /// is loaded and copied instead, which may block.
+    /// Checks a cached range at once, and leaves any other to [`ReadPlan::warm`]. While maps are
+    /// scarce, the range is loaded and copied instead, which may block.
     fn add_piece(&self, piece: Piece, plan: &mut ReadPlan) -> Result<(), ReadError> {
         let range = piece.bytes.clone();
         if self.engine.open_files.may_lend_maps() {
@@ -387,7 +387,8 @@ impl LogInner {
         Ok(())
     }
 
-    /// Waits for the disk's window, unless the payload of `row` and the bytes `ahead` of it are cached.
+    /// Waits for the disk's I/O window, unless the entry's payload and the bytes `ahead` of it are
+    /// cached.
     fn admit_if_cold(&self, map: &Mapped, row: &Row, ahead: usize) -> Option<IoPermit<'_>> {
         let scheduler = &self.engine.scheduler;
         let end = row.end_position() as usize + ahead.min(PROBE_BYTES_MAX);
@@ -638,7 +639,7 @@ impl Log {
         self.try_row_at_time(timestamp, from_offset).ok().flatten()
     }
 
-    /// The first entry that ends behind `from_offset` and has a record of `timestamp` or later.
+    /// The first entry that ends after `from_offset` and has a record of `timestamp` or later.
     ///
     /// # Errors
     /// If a segment's index is damaged or cannot be read.
@@ -684,8 +685,8 @@ impl Log {
         })
     }
 
-    /// The index rows of the first `most` data entries that end after `from_offset` and begin before `limit_offset`.
-    /// Reads no payloads.
+    /// The first `limit` index entries of data entries that end after `from_offset` and begin
+    /// before `limit_offset`. Reads no payloads.
     ///
     /// # Errors
     /// If a segment's index is damaged or cannot be read.
@@ -707,11 +708,11 @@ impl Log {
         })
     }
 
-    /// Of the entries that end behind `from_offset` and begin before `limit_offset`, the first ones
-    /// that take so many bytes: `most` at most.
+    /// The first `limit` index entries with a payload of `length` bytes that end after
+    /// `from_offset` and begin before `limit_offset`.
     ///
     /// # Errors
-    /// If what is known of them is damaged or cannot be read.
+    /// If a segment's index is damaged or cannot be read.
     pub fn rows_of_length(
         &self,
         length: usize,
@@ -734,8 +735,8 @@ impl Log {
 }
 
 impl LogInner {
-    /// The first entry with records in a range of offsets that `wanted` accepts; segments that
-    /// `may` rejects are skipped.
+    /// The first entry with records in a range of offsets that `matches` accepts. Segments that
+    /// `may_match` rejects are skipped.
     fn scan(
         &self,
         from_offset: i64,

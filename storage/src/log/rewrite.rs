@@ -1,12 +1,12 @@
-//! Reads the base's segments and rewrites them with fewer records: the disk's part of compaction.
+//! Reads the base's segments and rewrites them with fewer records. This is the storage side of
+//! compaction: the caller decides what to keep, and when.
 //!
-//! Promise: what stays of an entry keeps its index, term and offsets; an entry of which nothing
-//! stays has no row any more. Until the swap is durable the old files count, from then on the new
-//! ones: power may fail at any step.
-//! Invariant: new files, their names and their folder are synced before the operation that names
-//! them is queued; the old ones go when it is durable. A rewrite that is given up before the swap
-//! leaves nothing behind.
-//! Not here: what to keep of an entry, and when to rewrite. The caller decides both.
+//! A retained entry keeps its index, term and offsets. An entry without retained records disappears
+//! from the segment index.
+//!
+//! Power may fail at any step. The new files and their directory are synced before the swap is
+//! queued, and the old files are removed once it is durable. A rewrite that is abandoned before the
+//! swap leaves no files behind.
 
 use crate::checkpoint::format::encode_segment;
 use crate::error::{ReadError, RewriteError};
@@ -43,7 +43,7 @@ impl Log {
     /// Starts to write one segment that will replace some adjacent ones.
     ///
     /// # Errors
-    /// If there is no space, or the log is gone.
+    /// If there is no space, the log is deleted, or the disk has stopped.
     pub fn rewriter(&self, group: &[BaseSegment]) -> Result<Rewriter, RewriteError> {
         let group: Vec<Segment> = group.iter().map(|s| s.segment.clone()).collect();
         Rewriter::new(self.clone(), group)
@@ -63,7 +63,7 @@ impl BaseSegment {
         self.entries_from(0)
     }
 
-    /// As [`BaseSegment::entries`], from a row on.
+    /// Like [`BaseSegment::entries`], starting at an ordinal.
     ///
     /// # Errors
     /// If its files cannot be read; damage fences the log.
@@ -87,16 +87,16 @@ impl BaseSegment {
     }
 }
 
-/// See [`BaseSegment::entries`]. Control entries have no bytes, and mean nothing any more.
+/// See [`BaseSegment::entries`]. Control entries in the base have no payload and no meaning.
 #[derive(Debug)]
 pub struct BaseEntries {
     of: BaseSegment,
     ledger: Ledger,
     map: Option<Mapped>,
     next: u64,
-    /// The kernel was asked to read up to here.
+    /// The position up to which readahead was requested.
     ahead: usize,
-    /// And has, up to here.
+    /// The position up to which the payloads are loaded.
     loaded: usize,
 }
 
@@ -230,7 +230,7 @@ impl Rewriter {
     }
 }
 
-/// True if these very segments are still there, in a row.
+/// Whether the base still has exactly these segments, consecutively.
 fn holds(state: &State, group: &[Segment]) -> bool {
     let Some(first) = group.first() else {
         return false;

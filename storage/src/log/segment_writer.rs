@@ -11,10 +11,10 @@ use crate::vfs::VfsFile;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-/// Written at once.
+/// The size of one write.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 
-/// Bytes on their way to the end of a new file.
+/// Buffers appends to a new file.
 #[derive(Debug)]
 struct BufferedFile {
     file: Arc<dyn VfsFile>,
@@ -96,7 +96,7 @@ impl SegmentWriter {
         self.bytes
     }
 
-    /// Adds an entry. The row's position, length and checksum are computed here.
+    /// Adds an entry. Its position, length and checksum are computed here.
     pub fn push(&mut self, row: Row, bytes: &[u8]) -> Result<(), RewriteError> {
         let row = Row {
             position: self.bytes,
@@ -127,7 +127,7 @@ impl SegmentWriter {
         let written = self.payloads.flush().and_then(|()| self.index.flush());
         written.map_err(|e| self.files.failed(e))?;
         self.files.sync()?;
-        // All of it is in the files by now: readers find every row, and check each payload once.
+        // The files are complete, so readers find every entry, and check each payload once.
         let origin = Origin {
             id: self.files.segment.id,
             base_offset: self.files.segment.base_offset,

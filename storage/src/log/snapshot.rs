@@ -12,11 +12,11 @@ use crate::{Done, EntryId};
 use bytes::Bytes;
 
 impl Log {
-    /// Whether a snapshot up to `upto` would take the place of the whole log: its entries are not here, or
-    /// they are damaged.
+    /// Whether a snapshot up to `upto` would replace the whole log, because the log lacks that
+    /// entry or is corrupt.
     ///
     /// # Errors
-    /// If the ledger cannot be read.
+    /// If the segment index cannot be read.
     pub fn is_replaced_by(&self, upto: EntryId) -> Result<bool, ReadError> {
         let replaced = self.0.state.lock().replaced_by(upto);
         self.0.noted(replaced)

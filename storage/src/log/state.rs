@@ -1,4 +1,5 @@
-//! What a log holds, and how each operation changes it: the same code live and in recovery.
+//! The state of a log, and how each operation changes it. Normal operation and recovery share this
+//! code.
 //!
 //! A log consists of a base and, above it, the Raft log. The base holds the records of purged entries, in whole segments
 //! that are searched by offset. It is never truncated. `segments` and all lookups by index belong to the Raft log, which
@@ -132,7 +133,7 @@ impl Segment {
     }
 }
 
-/// An entry on its way to its segment, or recently copied there (see `tail_cache`).
+/// An entry that waits to be copied to its segment, or was recently copied (see `tail_cache`).
 #[derive(Debug, Clone)]
 pub(crate) struct TailEntry {
     pub file: Arc<SegmentFile>,
@@ -167,7 +168,7 @@ pub(crate) struct State {
     pub vote: Option<Bytes>,
     pub captured: Option<Captured>,
     pub fenced: Option<Damage>,
-    /// Set when the log is deleted: its files are those with numbers below this one.
+    /// Set when the log is deleted. Its files are those with segment ids below this value.
     pub deleted: Option<u64>,
     /// The disk's number of the last operation on this log that has entered the commit queue.
     pub last_op: u64,
@@ -585,7 +586,7 @@ impl State {
         Ok(!ours || (self.floor.is_none() && self.last == Some(upto)))
     }
 
-    /// Puts a snapshot below a log that has its last entry.
+    /// Records the owner's state after the entry `applied`.
     pub fn capture(&mut self, applied: EntryId, state: Bytes) {
         self.captured = Some(Captured { applied, state });
     }

@@ -1,8 +1,8 @@
-//! What recovery does with payloads that an earlier run has written straight to their segments.
+//! Recovers the payloads that an earlier run wrote straight to their segments (see `bypass`).
 //!
-//! Promise: a segment gets its old files back, and with them what is only there. Payloads are compared with their rows
-//! when they are first read, as all that is older than this start. What was written and never acknowledged is cut off.
-//! Not here: how they got there (see `bypass`).
+//! Such a segment keeps its files, which hold the only copy. Like all payloads from before this
+//! start, these are verified when they are first read. Bytes that were written but never
+//! acknowledged are truncated.
 
 use crate::LogKey;
 use crate::error::OpenError;
@@ -22,16 +22,16 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Bytes of a block that the next write to its segment may have ruined, and where they belong.
+/// The WAL's copy of a partial block, which the next write to the segment may have torn.
 struct Edge {
     position: u64,
     bytes: Bytes,
 }
 
-/// What was placed in one segment.
+/// The partial blocks to restore in one segment.
 struct Edges {
     segment: Arc<SegmentFile>,
-    /// Payloads that were placed one behind the other, as far as the replay has come.
+    /// The latest run of consecutive bypassed payloads.
     run: Range<u64>,
     all: Vec<Edge>,
 }
@@ -42,7 +42,7 @@ impl Edges {
             self.run.start = row.position;
         }
         self.run.end = row.end_position();
-        // Within a run each write brought the block before it along, and was synced.
+        // Within a run, each write included the preceding partial block, and was synced.
         let block_of = |position: u64| position / BLOCK_BYTES as u64;
         let is_over = |edge: &Edge| {
             let end = edge.position + edge.bytes.len() as u64;
@@ -78,8 +78,8 @@ impl Placed {
         begun.filter(|segment| segment.base_index == base_index)
     }
 
-    /// Takes notice of an entry that was just replayed; `placed` is what its group has of it, if its payload is in the
-    /// segment. Says so if the segment is too short for that.
+    /// Records a replayed entry. `bypassed` is its partial block from the WAL, if its payload is
+    /// only in the segment. Reports a segment that is too short to hold the payload.
     pub fn note(&mut self, key: LogKey, tail: &TailEntry, placed: Option<Bytes>) -> Option<Short> {
         let placed = placed?;
         let (file, row) = (&tail.file, &tail.row);
@@ -107,7 +107,8 @@ impl Placed {
         })
     }
 
-    /// After the replay, and before anything is appended or read.
+    /// Restores the partial blocks and truncates unacknowledged bytes. Call it after the replay,
+    /// before any append or read.
     pub fn settle(&mut self, workers: &Workers, logs: &Logs) -> Result<(), OpenError> {
         let engine = &workers.engine;
         for Edges { segment, all, .. } in std::mem::take(&mut self.edges).into_values() {
@@ -149,7 +150,8 @@ impl Placed {
     }
 }
 
-/// An entry that is still in memory, because its row found no space, needs its payload there. False if it is damaged.
+/// Loads the payload of an entry that stays in the tail because there was no space for its index
+/// entry. Returns false if it is corrupt.
 fn fetch(entry: &mut TailEntry) -> io::Result<bool> {
     let is_here = !entry.head.is_empty() || !entry.body.is_empty();
     if entry.row.length == 0 || is_here || entry.file.is_dropped() {

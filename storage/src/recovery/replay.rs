@@ -161,8 +161,9 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Called after the replay, when it is known whether a log was created again. Then the folder
-    /// is the new log's, and `sweep` removes the deleted one's files.
+    /// Called after the replay, when it is known whether a log was created again. If so, the
+    /// directory belongs to the new log, and `remove_unreferenced_files` removes the deleted one's
+    /// files.
     fn throw_away_deleted(&self) {
         for key in self.deletes.keys().filter(|k| !self.logs.contains_key(k)) {
             let mut state = State::new(*key, LogOptions::default());
@@ -196,7 +197,7 @@ impl<'a> Replay<'a> {
             return Ok(());
         }
         let dropped = self.apply(&log, &mut state, operation)?;
-        // What is replayed is durable: copies that are queued already need not be made.
+        // A replayed drop is durable, so the copies queued for its segments can be skipped.
         dropped.iter().for_each(|file| file.drop_files_later());
         engine
             .copies

@@ -33,8 +33,8 @@ pub(super) fn short_file(key: LogKey, segment: &Segment) -> Option<Short> {
     }
 }
 
-/// Fences the logs that still have such a segment. If replay dropped it, its files may rightly be
-/// gone.
+/// Fences the logs that still have such a segment. If replay dropped the segment, its files may be
+/// legitimately missing.
 pub(super) fn fence_short(logs: &Logs, short: &[Short]) {
     for Short {
         key,

@@ -2,23 +2,23 @@
 
 use std::time::Instant;
 
-/// If the wall clock has drifted this far from the steady one since the first look, somebody set
-/// it.
+/// If the wall clock has moved this far from the monotonic one since the first observation, it was
+/// set.
 const SET_MS: u64 = 60_000;
 
-/// The first look at a segment after its last write.
+/// The first observation of a segment after its last write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Look {
     pub rows: u64,
     at: Instant,
     idle_ms: i64,
-    /// By the wall clock. Changes only if that is set: an offer of files contains it, and must stay
-    /// the same.
+    /// The wall clock time of the write. It changes only if that clock is set, because a transfer's
+    /// manifest contains it and must stay the same.
     pub written_ms: i64,
 }
 
 impl Look {
-    /// `of_before` says when it was last written to, if that was before this start.
+    /// `file_time` returns the time of the last write, if that was before this start.
     pub fn new(
         rows: u64,
         last: Option<Look>,

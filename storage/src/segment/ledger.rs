@@ -1,9 +1,8 @@
-//! The ledger: one 64-byte row per entry, and the header in front of them.
+//! The format of a segment index: a header, followed by one 64-byte index entry for each log entry.
 //!
-//! Promise: a row that decodes is the row that was written, for this log and no other. Rows are
-//! sorted by index, offset and position at once, so one search serves all three; in the Raft log
-//! they are dense; below it, an entry of which nothing is left may have no row.
-//! Not here: the files that hold rows (see `segment`), and which rows are present (see `log::state`).
+//! An index entry's checksum binds it to its log. The entries are sorted by Raft index, offset and
+//! position alike, so one binary search serves all three. The Raft log's indexes are dense. In the
+//! base, an entry that compaction removed has no index entry.
 
 use crate::codec::{Put, crc, kind_number, kind_of, u32_at, u64_at};
 use crate::{EntryId, Kind, LogKey};
@@ -12,7 +11,7 @@ pub(crate) const ROW_BYTES: usize = 64;
 pub(crate) const LEDGER_MAGIC: [u8; 8] = *b"logd.idx";
 const CRC_AT: usize = ROW_BYTES - 4;
 
-/// What is known of an entry without reading it.
+/// The metadata of a log entry, as stored in the segment index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Row {
     pub index: u64,
@@ -21,7 +20,7 @@ pub struct Row {
     pub max_timestamp: i64,
     /// Where its payload starts in the segment's `.log`.
     pub position: u64,
-    /// Bytes it takes there: 0 for control.
+    /// The payload's length there; 0 for a control entry.
     pub length: u32,
     pub records: u32,
     pub kind: Kind,
@@ -61,7 +60,7 @@ impl Row {
         b
     }
 
-    /// `None` if these are not the bytes of a row of the log behind `seed`.
+    /// `None` if the bytes are not a valid index entry of the log with this `seed`.
     pub(crate) fn decode(b: &[u8], seed: u32) -> Option<Row> {
         let b = b.get(..ROW_BYTES)?;
         if crc(seed, &b[..CRC_AT]) != u32_at(b, CRC_AT) {
@@ -81,14 +80,14 @@ impl Row {
     }
 }
 
-/// A row read in the wrong log's file must not validate.
+/// The checksum seed, which makes an index entry invalid in another log's file.
 pub(crate) fn row_seed(key: LogKey) -> u32 {
     let mut put = Put::default();
     put.key(key);
     crc(0, &put.0)
 }
 
-/// Which entries a ledger has rows for; the format's version says it.
+/// Which entries an index covers. Stored as the format's version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
     /// Every one from the first index on.
@@ -111,7 +110,7 @@ impl Layout {
             .find(|layout| layout.version() == version)
     }
 
-    /// True if an index may stand in the row of this number.
+    /// Whether the entry at `ordinal` may have this Raft index.
     pub fn allows(self, base_index: u64, ordinal: u64, index: u64) -> bool {
         match self {
             Layout::Dense => index == base_index + ordinal,
@@ -120,7 +119,7 @@ impl Layout {
     }
 }
 
-/// First 64 bytes of a ledger: which log it belongs to and where it starts.
+/// The first 64 bytes of an index: the log that it belongs to, and where it starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LedgerHeader {
     pub layout: Layout,

@@ -1,8 +1,8 @@
-//! How many segments are open at once: maps and descriptors are finite, partitions are many.
+//! Limits the number of open segments, because there may be more partitions than descriptors and
+//! memory maps.
 //!
-//! Promise: beyond the limit, the segment that was not used for longest is closed, unless it still has
-//! something to sync through its own descriptors.
-//! Not here: opening, which segments do themselves when they are read or written.
+//! Segments open their own files when they are read or written. Beyond the limit, the least
+//! recently used one is closed, unless it has writes to sync through its descriptors.
 
 use crate::mmap::MapCounter;
 use crate::segment::SegmentFile;
@@ -40,7 +40,8 @@ impl OpenFiles {
         self.maps.live() < self.limit.saturating_mul(MAPS_PER_SEGMENT)
     }
 
-    /// Call it without holding any segment's lock: it takes that of the one it closes.
+    /// Registers an open segment. The caller must hold no segment's lock, because this locks the
+    /// segments that it closes.
     pub fn opened(&self, segment: &Arc<SegmentFile>) {
         let mut queue = self.queue.lock();
         queue.push_back(Arc::downgrade(segment));

@@ -1,6 +1,5 @@
-//! Payloads as they are read: what the disk does not give, or gives otherwise than it was written, is damage.
-//!
-//! Not here: what that does to a log (see `log::read`).
+//! Loads and verifies payloads. A failed read or a wrong checksum is corruption, for which
+//! `log::read` fences the log.
 
 use super::{SegmentFile, damage};
 use crate::error::ReadError;
@@ -11,10 +10,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Whoever reads on finds so much in memory.
+/// The readahead of a sequential reader.
 pub(super) const AHEAD_BYTES: usize = 128 << 10;
 
-/// Brings a range of a file's map into memory, without which it must not be read. Blocks on the disk.
+/// Loads a range of a file's map, which must precede any access to it. Blocks on the disk.
 pub(crate) fn load(path: &Path, map: &Mapped, range: Range<usize>) -> Result<(), ReadError> {
     let position = range.start as u64;
     map.load(range).map_err(|_| lost(path, position))
@@ -26,7 +25,7 @@ pub(super) fn lost(path: &Path, position: u64) -> ReadError {
 }
 
 impl SegmentFile {
-    /// True if the payloads of these rows come from before this start and were not read since.
+    /// Whether any of these payloads is from before this start and has not been verified since.
     pub fn is_unchecked(&self, ordinals: &Range<u64>) -> bool {
         let unchecked = self.unchecked_rows.load(Ordering::Acquire);
         if ordinals.start >= unchecked {
@@ -37,7 +36,8 @@ impl SegmentFile {
         (ordinals.start..end).any(|o| !is_set(&checked, o))
     }
 
-    /// Compares payloads with the checksums in their rows, once per row and start.
+    /// Compares payloads with the checksums in their index entries, once for each entry after a
+    /// start.
     pub fn check(self: &Arc<Self>, ordinals: &Range<u64>) -> Result<(), ReadError> {
         self.check_loaded(ordinals, 0)
     }
@@ -64,8 +64,8 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Compares a payload with its row's checksum. `loaded` is how far the `.log` is in memory for somebody who reads
-    /// on in it: 0 at first. Blocks on the disk.
+    /// Compares a payload with its checksum. `loaded` tracks how far a sequential reader has loaded
+    /// the `.log`, and starts at 0. Blocks on the disk.
     pub fn check_payload(
         &self,
         row: &Row,
@@ -179,7 +179,7 @@ mod tests {
         Ok(())
     }
 
-    /// A file that is emptied under its map is to readers what a bad sector is: without care, a signal.
+    /// Truncating a mapped file acts like a bad sector: an unguarded read raises SIGBUS.
     fn empty(dir: &Path, log: &Log, extension: &str) {
         let folder = dir.join("logs").join(log.key().to_string());
         let files = std::fs::read_dir(folder).unwrap();

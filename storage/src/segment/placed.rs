@@ -1,6 +1,5 @@
-//! Payloads that come to a segment before their rows, and what recovery does about them there.
-//!
-//! Not here: which ones (`crate::bypass`), and in which order recovery goes (`crate::recovery::placed`).
+//! A segment's side of the WAL bypass: writes payloads before their index entries, and repairs the
+//! file in recovery. `crate::bypass` and `crate::recovery::bypassed` decide when.
 
 use super::SegmentFile;
 use crate::segment::ledger::Row;
@@ -11,11 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl SegmentFile {
-    /// Writes payloads before their rows, durable on return, the last of them being that of `last`. They follow what
-    /// the `.log` has: `missing` gives what lies between its end and them. False, and nothing is written, if it cannot.
+    /// Durably writes payloads before their index entries. `last` is the index entry of the last
+    /// payload. `missing` supplies the payloads between the end of the `.log` and these. If it
+    /// cannot, nothing is written and the result is false.
     ///
     /// # Errors
-    /// As the file system's; if it is a shortage, nothing was written that counts.
+    /// Those of the file system. After a shortage of space or descriptors, the payloads count as
+    /// not written.
     pub fn place(
         self: &Arc<Self>,
         payloads: &[[Bytes; 2]],
@@ -60,7 +61,7 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Makes the files' names durable, which the checkpoint does otherwise.
+    /// Makes the files' directory entries durable, which is otherwise left to the checkpoint.
     fn list(&self) -> io::Result<()> {
         if self.is_listed() {
             return Ok(());
@@ -75,7 +76,7 @@ impl SegmentFile {
         self.listed.load(Ordering::Relaxed)
     }
 
-    /// Recovery finds the same files for it again: the write-ahead log or a checkpoint has its number.
+    /// Records that the WAL or a checkpoint has the segment's id, so that recovery finds its files.
     pub fn name(&self) {
         self.named.store(true, Ordering::Release);
     }
@@ -94,12 +95,13 @@ impl SegmentFile {
         self.found_bytes.store(found, Ordering::Relaxed);
     }
 
-    /// Rows up to here stand for payloads that nobody has compared with them since the disk was opened.
+    /// Marks the payloads of this many entries for verification at their first read.
     pub fn leave_unchecked(&self, rows: u64) {
         self.unchecked_rows.fetch_max(rows, Ordering::AcqRel);
     }
 
-    /// Puts back what an earlier run knew to be durable, and makes it so again. Needs no space: the blocks are there.
+    /// Durably rewrites partial blocks from the WAL. Needs no space, because the blocks are
+    /// allocated.
     pub fn restore<'a>(&self, pieces: impl Iterator<Item = (u64, &'a [u8])>) -> io::Result<()> {
         let how = Open {
             write: true,
@@ -112,7 +114,7 @@ impl SegmentFile {
         file.sync_data()
     }
 
-    /// A payload whose row is not in the ledger yet.
+    /// Reads a payload whose index entry is not written yet.
     pub fn read_back(&self, row: &Row) -> io::Result<Bytes> {
         let how = Open {
             read: true,
@@ -124,8 +126,8 @@ impl SegmentFile {
         Ok(bytes.into())
     }
 
-    /// Removes what lies behind the last row: it was never acknowledged. Only before the log is appended to or read.
-    /// Says whether there was nothing to sync before.
+    /// Truncates the unacknowledged bytes after the last entry. Call it only before the log is
+    /// appended to or read. Returns true if this made the segment dirty.
     pub fn cut_behind(self: &Arc<Self>) -> io::Result<bool> {
         let (rows, end) = (
             self.written_rows(),

@@ -1,4 +1,4 @@
-//! A segment's rows: read one by one, and searched.
+//! Reads and searches a segment's index.
 
 use super::payloads::{AHEAD_BYTES, load, lost};
 use super::{SegmentFile, damage, row_at};
@@ -28,7 +28,7 @@ impl SegmentFile {
     }
 }
 
-/// Rows of a segment, over a map.
+/// A memory-mapped segment index.
 #[derive(Debug)]
 pub(crate) struct Ledger {
     pub(super) layout: Layout,
@@ -40,7 +40,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Brings rows into memory, from one on, for somebody who reads them in order. Blocks on the disk.
+    /// Reads ahead from the ordinal `from`, for a sequential reader. Blocks on the disk.
     pub fn load(&self, from: u64) -> Result<(), ReadError> {
         let at = self.map.len().min(row_at(from) as usize);
         let to = self.map.len().min(at + AHEAD_BYTES);
@@ -60,7 +60,8 @@ impl Ledger {
             })
     }
 
-    /// The first row of `from..` for which `before` is false; the number of rows if there is none.
+    /// The first ordinal in `from..` for which `before` is false, or the entry count if there is
+    /// none.
     pub fn partition_point(
         &self,
         from: u64,

@@ -17,8 +17,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// `O_DSYNC`: what is written is durable when the write returns, without the file's times. `O_SYNC` has two bits, of
-/// which it is the lower one wherever Rust runs; `rustix` 1.1 has both under this name, too.
+/// `O_DSYNC` makes a write durable when it returns, without syncing the file's times. It is the
+/// lower of the two bits of `O_SYNC` on all supported platforms. The constant of that name in
+/// `rustix` 1.1 has both bits.
 const DSYNC: OFlags = {
     let both = OFlags::SYNC.bits();
     OFlags::from_bits_retain(both & both.wrapping_neg())
@@ -190,8 +191,9 @@ impl Vfs for RealFs {
 }
 
 impl RealFile {
-    /// A write that syncs fails before it begins, or when the kernel has its bytes: in the sync, which also tells of
-    /// bytes that others wrote before. Only if the file still ends where the write was to begin, it was the former.
+    /// A synced write fails either before it begins, or in its sync, which also reports errors of
+    /// earlier writes. It can have failed before it began only if the file still ends at or before
+    /// `pos`.
     fn of_synced_write(&self, error: io::Error, pos: u64) -> io::Error {
         let is_before = || self.len().is_ok_and(|len| len <= pos);
         match error.kind() {
@@ -308,7 +310,7 @@ mod tests {
     fn a_direct_file_syncs_data_and_no_times() {
         // `O_DSYNC` of asm-generic/fcntl.h, and the other bit of `O_SYNC` there.
         const GENERIC: [u32; 2] = [0o10_000, 0o4_000_000];
-        // Beside the program, as a folder for temporary files may refuse direct writes.
+        // Next to the test binary, because the temporary directory may refuse direct writes.
         let program = std::env::current_exe().unwrap();
         let dir = tempfile::tempdir_in(program.parent().unwrap()).unwrap();
         let how = Open {

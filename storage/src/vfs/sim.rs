@@ -1,5 +1,5 @@
-//! A disk in memory that loses power: volatile and durable bytes apart, torn and reordered sectors, a sync
-//! that fails once, a full disk. Deterministic by its seed.
+//! A simulated disk in memory, deterministic for a given seed. It separates volatile from durable
+//! bytes, and can lose power, tear and reorder sectors, fail a sync and fill up.
 //!
 //! Model: written bytes survive a crash for certain only after their file was synced; until then each
 //! 512-byte sector of each write survives or not, on its own. A direct write is durable when it returns; the
@@ -26,10 +26,10 @@ const SECTOR_BYTES: usize = 512;
 /// The unit in which a file system writes.
 const BLOCK_BYTES: usize = 4096;
 
-/// A fault to come. Counts start now.
+/// A fault to inject. Counts start at the injection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// Power goes during the n-th operation that changes anything (1 is the next one).
+    /// Power fails during the n-th operation that changes anything (1 is the next one).
     PowerAfter(u64),
     /// The n-th sync or direct write fails with EIO, later ones succeed; of what it should have made durable some
     /// sectors may be.
@@ -38,8 +38,8 @@ pub enum Fault {
     Space(u64),
     /// Whether descriptors have run out: nothing can be opened.
     Descriptors(bool),
-    /// Whether a write that the power cuts off may ruin the block that it begins in. Not the write-ahead log's: each of
-    /// its writes has blocks of its own.
+    /// Whether a write that a power cut interrupts may corrupt the block in which it begins. The
+    /// WAL is unaffected, because each of its writes has blocks of its own.
     RuinedBlocks(bool),
     /// Whether files can only be synced as a whole.
     WholeSyncs(bool),
@@ -91,7 +91,7 @@ struct Disk {
     locks: BTreeSet<PathBuf>,
     next_inode: u64,
     random: u64,
-    /// Raised at each reboot: handles from before it are dead.
+    /// Incremented at each reboot, which invalidates earlier handles.
     boot: u64,
     off: bool,
     operations: u64,
@@ -155,8 +155,8 @@ impl SimFs {
         }
     }
 
-    /// The file system as a process sees it: a reboot ends it. Threads that did not notice change nothing
-    /// on the disk that the next process finds.
+    /// A handle for one process, which a reboot invalidates. Threads that outlive the reboot cannot
+    /// change what the next process finds.
     #[must_use]
     pub fn process(&self) -> Self {
         Self {
@@ -213,7 +213,7 @@ impl SimFs {
         self.disk.lock()
     }
 
-    /// Operations so far that changed anything: the points at which power can go.
+    /// The number of operations so far that changed anything. Power can fail at each.
     pub fn operations(&self) -> u64 {
         self.disk.lock().operations
     }
@@ -229,7 +229,7 @@ impl SimFs {
         disk.sync_error_at.is_some_and(|at| disk.syncs >= at)
     }
 
-    /// Takes the power away now, if it is not away yet, and starts again on what survived.
+    /// Cuts the power if it is still on, and restarts with the data that survived.
     pub fn reboot(&self) {
         self.disk.lock().reboot();
     }
@@ -277,7 +277,7 @@ impl Disk {
         self.random() & (1 << 40) != 0
     }
 
-    /// Counts an operation that changes something. `Ok(true)`: the power goes during it.
+    /// Counts an operation that changes something. Returns true if the power fails during it.
     fn operation(&mut self) -> io::Result<bool> {
         if self.off {
             return Err(power_is_off());
@@ -339,7 +339,8 @@ impl Disk {
         }
     }
 
-    /// A write that syncs its own range, and the file's length. If it is cut off, so may be what shares its first block.
+    /// A write that syncs its own range and the file's length. If it fails, the earlier bytes of
+    /// its first block may be corrupted.
     fn write_synced(&mut self, inode: u64, pos: usize, bytes: &[u8]) -> io::Result<()> {
         if self.syncs_whole_files {
             return Err(io::ErrorKind::Unsupported.into());
@@ -559,7 +560,7 @@ fn put(image: &mut Vec<u8>, pos: usize, bytes: &[u8]) {
     image[pos..pos + bytes.len()].copy_from_slice(bytes);
 }
 
-/// Of the block in which a write begins, what lay before it.
+/// Corrupts the bytes that precede `pos` in its block.
 fn ruin_block(image: &mut [u8], pos: usize) {
     let before = pos - pos % BLOCK_BYTES..pos.min(image.len());
     if let Some(bytes) = image.get_mut(before) {

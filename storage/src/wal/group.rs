@@ -1,4 +1,4 @@
-//! A group of the write-ahead log: what one write to the disk carries.
+//! The format of a WAL group: the operations that one write to the disk carries.
 //!
 //! ```text
 //!      0  magic "logdgrp1"      8  sequence of the group     16  number of its first operation
@@ -12,16 +12,23 @@
 //!     24  index  32  term  40  offset  48  max timestamp
 //!     56  payload bytes  60  records  64  CRC of the payload  68  zero
 //! ```
-//! A *placed* entry has its payload in its segment, where it was durable before: `payload bytes` is then what the group has
-//! of it, the last 4 KiB block of the segment as far as it was filled, and its checksum; the entry's own length stands
-//! at 68. `term` of a *begin* is the number of the log's next segment.
-//! Flags: of an entry 1 "starts a segment"; of a truncation 1 "keeps something"; of truncation, purge and
-//! snapshot 2 "the offset is where the log ends or starts afterwards"; of a snapshot 4 "replaces the log"; of
-//! settling 1 "moves something into the base". `records` of a replacement is the length of the state, its first part.
-//! Checksums of header and descriptors start from the disk's id and the file's number, so that what an
-//! earlier life of a recycled file left behind never validates. Payloads have their own, computed once
-//! when they arrive and kept in the ledger too.
-//! Not here: files (see `wal`), and what operations do (see `log::state`).
+//! A *bypassed* entry's payload was already durable in its segment. Its `payload bytes` counts what
+//! the group holds instead: the filled part of the segment's last 4 KiB block, with a checksum. The
+//! entry's own length is at byte 68. The `term` of `Begin` is the id of the log's next segment. The
+//! `records` of `Replace` is the length of the state, which is the first part of its payload.
+//!
+//! Flags:
+//! - `Entry`: 1 means that it starts a segment.
+//! - `Truncate`: 1 means that some entries are kept.
+//! - `Truncate`, `Purge` and `Snapshot`: 2 means that the offset is where the log ends or starts
+//!   afterwards.
+//! - `Snapshot`: 4 means that it replaces the log.
+//! - `MoveToBase`: 1 means that segments move into the base.
+//!
+//! The checksums of the header and the descriptors are seeded with the disk's id and the file's
+//! number, so the old contents of a recycled file never validate. Each payload has its own
+//! checksum, which is computed once on arrival and also stored in the segment index. `log::state`
+//! applies the operations.
 
 use crate::codec::{crc, kind_number, kind_of, u32_at, u64_at};
 use crate::segment::ledger::Row;
@@ -34,7 +41,7 @@ pub(crate) const HEADER_BYTES: usize = 64;
 pub(crate) const DESCRIPTOR_BYTES: usize = 72;
 const MAGIC: [u8; 8] = *b"logdgrp1";
 
-/// The largest payload of one operation: Kafka's largest request (100 MiB), with room.
+/// The largest payload of one operation: Kafka's largest request (100 MiB), with a margin.
 pub const PAYLOAD_BYTES_MAX: usize = 128 << 20;
 
 const ENTRY: u8 = 1;
@@ -52,11 +59,11 @@ const BEGIN: u8 = 11;
 const PLACED: u8 = 12;
 /// The entry starts a new segment.
 const NEW_SEGMENT: u8 = 1;
-/// The truncation keeps something: its index counts.
+/// The truncation keeps some entries, so its index is valid.
 const KEEPS: u8 = 1;
-/// A truncation, purge or snapshot carries what it led to: the offset where the log ends or starts after it,
-/// and whether anything stays. Without the flag (older files) replay reads the ledger for it, whose file a
-/// later operation may have removed.
+/// A truncation, purge or snapshot records its outcome: the offset at which the log ends or starts
+/// afterwards, and whether anything stays. Without this flag, as in older files, replay reads that
+/// from the segment index, which a later operation may have removed.
 const OUTCOME: u8 = 2;
 /// Nothing of the log stays below or above the snapshot.
 const REPLACES: u8 = 4;
@@ -69,10 +76,12 @@ pub(crate) enum Operation {
         head: Bytes,
         body: Bytes,
         new_segment: bool,
-        /// The payload is durable in its segment, and this is its edge: see [`close_edge`].
+        /// Set if the payload is durable in its segment. Holds the result of
+        /// [`encode_partial_block`].
         placed: Option<Bytes>,
     },
-    /// The number of the segment that the next entry starts: what is placed there must be found again.
+    /// Records the id of the segment that the next entry starts, so that recovery finds its
+    /// bypassed payloads.
     Begin {
         segment: u64,
         base_index: u64,
@@ -246,13 +255,14 @@ pub(crate) fn payload_checksum(parts: [&[u8]; 2]) -> u32 {
     hasher.finalize()
 }
 
-/// The bytes that a group of operations of this total weight takes on the disk.
+/// The size on disk of a group whose operations encode to this many bytes.
 pub(crate) fn group_bytes(weight: usize) -> usize {
     (HEADER_BYTES + weight).next_multiple_of(BLOCK_BYTES)
 }
 
-/// Encodes a group through a buffer, which is whole blocks and has room for the descriptors. `write` gets the group in
-/// pieces as long as the buffer, and what is left; all of it at once if the buffer is as long as the group.
+/// Encodes a group through a buffer, which consists of whole blocks and can hold the descriptors.
+/// `write` gets the group in chunks of the buffer's length, so a buffer as long as the group causes
+/// one write.
 pub(crate) fn encode<'a>(
     buffer: &mut [u8],
     seed: u32,
@@ -355,7 +365,7 @@ impl GroupHeader {
         for descriptor in descriptors.chunks_exact(DESCRIPTOR_BYTES) {
             let end = at.checked_add(u32_at(descriptor, 56) as usize)?;
             let payload = (end <= group.len()).then(|| group.slice(at..end))?;
-            // What a group has of a placed entry carries its own checksum.
+            // The partial block of a bypassed entry carries its own checksum.
             if descriptor[0] != PLACED && crc32fast::hash(&payload) != u32_at(descriptor, 64) {
                 return None;
             }
@@ -462,8 +472,9 @@ fn placed(b: &[u8], id: EntryId, payload: &Bytes) -> Option<Operation> {
     Some(operation)
 }
 
-/// What a group has of a placed entry: nothing, or its edge and a checksum. The edge is what shares a block of the
-/// segment with the entry after it: whoever writes that block again may ruin it.
+/// Encodes what a group stores for a bypassed entry: nothing, or its partial block and a checksum.
+/// The partial block holds the bytes that share a block with the next entry, whose write may tear
+/// them.
 pub(crate) fn close_edge(mut edge: Vec<u8>) -> Bytes {
     if !edge.is_empty() {
         let sum = crc32fast::hash(&edge);
@@ -495,7 +506,7 @@ pub(crate) fn deletions(group: &[u8]) -> impl Iterator<Item = Option<LogKey>> {
     })
 }
 
-/// The entry that a row and its payload stand for.
+/// Builds an entry from its index entry and payload.
 pub(crate) fn to_entry(row: &Row, head: Bytes, body: Bytes) -> Entry {
     Entry {
         id: row.id(),

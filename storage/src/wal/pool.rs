@@ -173,7 +173,7 @@ impl WalFilePool {
         match renamed {
             Ok(()) => files.add_spare(path, &file),
             Err(_) if files.newest < file.number => files.prepared = Some(file),
-            // The next start finds it.
+            // The next start finds the file.
             Err(_) => {}
         }
         #[cfg(debug_assertions)]
@@ -181,7 +181,7 @@ impl WalFilePool {
         renamed
     }
 
-    /// Gets the next file ready, so that the committer need not.
+    /// Prepares the next file, so that the committer does not have to.
     pub fn prepare_ahead(&self, scheduler: &DiskScheduler) -> io::Result<()> {
         self.retire_unwritten()?;
         let (number, spare) = {
@@ -276,7 +276,7 @@ impl WalFilePool {
     }
 }
 
-/// `None` for a number that no run can have reached, and that would overflow when counted on.
+/// `None` for a number that no run can have reached, and that could overflow when incremented.
 fn spare_number(path: &Path) -> Option<u64> {
     let number: i64 = path.file_stem()?.to_str()?.parse().ok()?;
     number.try_into().ok()
@@ -300,7 +300,8 @@ fn keep_spare(folder: &WalFolder, files: &mut PooledFiles, spare: Option<SpareFi
     files.check_invariants();
 }
 
-/// A file that was in use. For one of an earlier run that is only likely, which affects no more than its speed.
+/// A spare whose blocks were all written. For a file of an earlier run this is an assumption, which
+/// affects only speed.
 fn written_spare(folder: &WalFolder, path: PathBuf) -> SpareFile {
     SpareFile {
         path,

@@ -1,9 +1,9 @@
-//! The write-ahead log read back: which groups there are, where they end, what is damage.
+//! Reads the WAL for recovery and inspection: finds its groups and its end, and detects corruption.
+//! Nothing is written.
 //!
-//! Promise: nothing is written. The rule for what does not validate: one group is in flight at a
-//! time, so a bad group is a torn tail if and only if no valid group has a higher number. Anything
-//! else is damage to what may have been acknowledged, and recovery refuses to guess.
-//! Not here: what the operations do (see `recovery`), how groups are written (see `wal`).
+//! One group is in flight at a time, so an invalid group is a torn tail if and only if no valid
+//! group has a higher number. Anything else is corruption of data that may have been acknowledged,
+//! and recovery refuses to continue.
 
 use crate::LogKey;
 use crate::error::OpenError;
@@ -20,7 +20,7 @@ use tracing::warn;
 
 const FIRST_GROUP_AT: u64 = BLOCK_BYTES as u64;
 
-/// A group whose head validates, and where it lies.
+/// A group with a valid header, and its position.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Found {
     pub file: u64,
@@ -37,15 +37,16 @@ pub(crate) struct Chain {
     pub torn: Option<Found>,
 }
 
-/// The files as they lie on the disk.
+/// The WAL files of a data directory.
 pub(crate) struct WalFiles {
     fs: Arc<dyn Vfs>,
     dir: PathBuf,
     disk: u128,
     active: ActiveWal,
-    /// Numbered files with a valid head, in order.
+    /// The numbered files with a valid header, in order.
     pub numbers: Vec<u64>,
-    /// Numbered files without one: they were being made ready when the power went, see [`Self::check`].
+    /// The numbered files without a valid header, whose preparation a power cut interrupted. See
+    /// [`Self::check`].
     pub headless: Vec<u64>,
     pub spares: Vec<PathBuf>,
     pub highest: u64,
@@ -143,7 +144,7 @@ impl WalFiles {
         Ok(GroupHeader::decode(&bytes, seed))
     }
 
-    /// The group at a place, if its head validates.
+    /// The group at a position, if its header is valid.
     pub fn group_at(&self, number: u64, at: u64) -> Result<Option<Found>, OpenError> {
         let seed = file_seed(self.disk, number);
         let header = self.header_at(&*self.open(number)?, number, at, seed)?;
@@ -173,7 +174,8 @@ impl WalFiles {
             .map(Some)
     }
 
-    /// The groups from a position on, by their heads; stops where the next number does not follow.
+    /// Follows the group headers from a position on, until the next sequence number does not
+    /// follow.
     fn chain(&self, from: Position) -> Result<Vec<Found>, OpenError> {
         let mut chain: Vec<Found> = Vec::new();
         for number in self.numbers.iter().copied().filter(|n| *n >= from.file) {
@@ -216,7 +218,7 @@ impl WalFiles {
         }
     }
 
-    /// The first group with a valid header that `wanted` accepts, in one file from a place on.
+    /// The first group in a file, from a position on, with a valid header that `matches` accepts.
     /// `seed` may be another file's.
     fn scan(
         &self,
@@ -243,7 +245,7 @@ impl WalFiles {
         Ok(None)
     }
 
-    /// A valid group with a higher number than the chain's end, anywhere behind it.
+    /// Finds a valid group anywhere after the chain's end that has a higher number.
     fn beyond(&self, end: Position) -> Result<Option<Found>, OpenError> {
         for number in self.numbers.iter().copied().filter(|n| *n >= end.file) {
             let seed = file_seed(self.disk, number);
@@ -309,8 +311,8 @@ impl WalFiles {
         }
     }
 
-    /// Refuses files whose heads or lengths show that groups are missing. A crash cannot cause
-    /// that, because a file has its head and its whole length before its first group is written.
+    /// Refuses files whose headers or lengths show that groups are missing. A crash cannot cause
+    /// that, because a file has its header and its whole length before its first group is written.
     fn check(&self, from: Position) -> Result<(), OpenError> {
         let needed = from.at > FIRST_GROUP_AT;
         if needed && !self.numbers.contains(&from.file) {

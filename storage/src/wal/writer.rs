@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use tracing::warn;
 
-/// What is written to.
+/// The write side of the WAL.
 #[derive(Debug)]
 pub(crate) struct Wal {
     folder: Arc<WalFolder>,

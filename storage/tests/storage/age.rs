@@ -1,4 +1,5 @@
-//! Records that say no time: their segments are as old as their last write, whatever becomes of files and clocks.
+//! Segments whose records have no timestamps are as old as their last write, despite copies,
+//! restarts and clock changes.
 
 use crate::common::offer::Offer;
 use crate::common::{disk_options, entry, key, log_options, open};
@@ -28,7 +29,7 @@ fn log(disk: &Disk) -> Log {
     log
 }
 
-/// Entries without a time, in two segments; the second one grows.
+/// Writes entries without timestamps into two segments, of which the second is active.
 fn write(log: &Log, disk: &Disk) {
     log.append((0..10).map(entry).collect(), nothing()).unwrap();
     log.roll();
@@ -61,7 +62,7 @@ fn a_segment_is_as_old_as_its_last_write() {
     assert_eq!(ages(&log), [-1, -1], "nobody has looked");
     assert_eq!(older_than(&log, 1, i64::MAX), None);
     log.look_at_ages(NOW_MS, at);
-    // Clocks drift, and whoever compares two offers of the same files is to see none of it.
+    // Clock drift must not make two manifests of the same files differ.
     log.look_at_ages(NOW_MS + HOUR_MS + 20, later(at, HOUR_MS));
     assert_eq!(ages(&log), [NOW_MS, NOW_MS]);
     assert_eq!(older_than(&log, HOUR_MS, NOW_MS + HOUR_MS + 1), Some(20));
@@ -76,7 +77,7 @@ fn a_clock_that_jumps_makes_nothing_older() {
     let (disk, at) = (open(&SimFs::new(1)).unwrap(), Instant::now());
     let log = log(&disk);
     write(&log, &disk);
-    // At its first look the clock had not been set yet.
+    // The clock had not been set at the first update.
     log.look_at_ages(0, at);
     for (now_ms, seconds) in [(NOW_MS, 1), (NOW_MS + YEAR_MS, 2), (NOW_MS, 3)] {
         log.look_at_ages(now_ms, later(at, seconds * 1_000));
@@ -85,7 +86,7 @@ fn a_clock_that_jumps_makes_nothing_older() {
     }
 }
 
-/// Has every ledger in the folder say this time.
+/// Sets the modification time of every index file in the directory.
 fn date_files(folder: &Path, ms: i64) {
     let logs = folder.join("logs").join(key(0).to_string());
     for file in std::fs::read_dir(logs).unwrap() {

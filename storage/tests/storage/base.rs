@@ -1,4 +1,5 @@
-//! What lies below the Raft log: segments that stay, are read by offset, and go to another disk as files.
+//! The base: segments below the Raft log, which are read by offset and transferred to other disks
+//! as files.
 
 use crate::common::{append_one, key, log_options, open};
 use bytes::Bytes;
@@ -9,7 +10,7 @@ fn nothing() -> Done {
     Box::new(|_| {})
 }
 
-/// A log of which the first entries, up to the end of a segment, are the base's.
+/// A log whose first entries, up to the end of a segment, are in the base.
 fn with_base(disk: &Disk) -> Log {
     let log = disk.open_log(key(0), log_options()).unwrap();
     log.set_floor(0);
@@ -39,7 +40,7 @@ fn purged(log: &Log) -> EntryId {
     log.bounds().purged.unwrap()
 }
 
-/// Copies until all is there, or so many pieces.
+/// Copies up to `chunks` chunks.
 fn copy(from: &Outgoing, to: &mut Incoming, pieces: usize) -> Result<(), FilesError> {
     for _ in 0..pieces {
         let Some(want) = to.want() else { break };
@@ -172,7 +173,8 @@ fn an_offer_that_makes_no_sense_is_refused() {
             Err(FilesError::Offer(_))
         ));
     }
-    // The number of rows of its first segment, which follows the count of segments, id, offset and index.
+    // Overwrites the first segment's entry count, which follows the number of segments, its id, its
+    // offset and its index.
     let mut flood = out.offer().to_vec();
     flood[4 + 24..4 + 32].copy_from_slice(&u64::MAX.to_le_bytes());
     assert!(matches!(
@@ -187,7 +189,7 @@ fn an_offer_that_makes_no_sense_is_refused() {
         log.incoming(earlier, out.offer()),
         Err(FilesError::Offer("it reaches beyond its snapshot"))
     ));
-    // The offer ends with its last term's index and offset.
+    // The manifest ends with its last term's index and offset.
     let mut late_term = out.offer().to_vec();
     let at = late_term.len() - 16;
     late_term[at..at + 8].copy_from_slice(&(upto.index + 1).to_le_bytes());

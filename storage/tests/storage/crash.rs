@@ -1,6 +1,6 @@
-//! Power goes during every single write and sync of a workload, with torn and reordered sectors; then:
-//! everything acknowledged is there byte for byte, nothing torn is served, what is there is a prefix of
-//! what was asked for, and opening once more changes nothing.
+//! Cuts the power during every write and sync of a workload, with torn and reordered sectors.
+//! Everything acknowledged must survive byte for byte, nothing torn may be served, the result must
+//! be a prefix of the submitted operations, and a second recovery must change nothing.
 
 use crate::common::{ROOT, Rng, World, disk_options, open};
 use logd_storage::vfs::{Fault, SimFs};
@@ -13,7 +13,7 @@ fn run(fs: &SimFs, seed: u64) -> World {
     run_in(World::default(), fs, seed)
 }
 
-/// All is written twice, or what is large only once.
+/// Without and with the WAL bypass.
 const WAYS: [fn() -> World; 2] = [World::default, World::that_places];
 
 fn run_in(mut world: World, fs: &SimFs, seed: u64) -> World {
@@ -321,7 +321,7 @@ fn flip_bits(begin: fn() -> World) {
             continue;
         };
         fs.flip_bit(file, rng.below(len) as u64, rng.below(8) as u8);
-        // Refusing to open, or fencing a log, is an answer; serving other bytes is not.
+        // Refusing to open or fencing a log is acceptable, but serving wrong bytes is not.
         if let Ok(disk) = open(&fs) {
             world.check_no_lies(
                 &disk,
@@ -369,7 +369,7 @@ fn a_folder_of_another_kind_or_version_is_refused_with_what_to_do() {
     assert!(error.contains("format"), "{error}");
 }
 
-/// Found by the client matrix: the folder was in the trash when the checkpoint wanted to sync it.
+/// The log's directory is in the trash when the checkpoint wants to sync it.
 #[test]
 fn a_log_deleted_before_the_checkpoint_does_not_stop_the_disk() {
     let fs = SimFs::new(3);

@@ -1,6 +1,6 @@
-//! A log that was deleted is made again under the same key: a replica that left and came back, or one that was
-//! damaged and is written anew. What it was given since must stay, whenever the old files go and however often a
-//! restart does the deletion again.
+//! A deleted log is recreated under the same key, as when a replica moves away and back, or a
+//! corrupt one is rebuilt. Its new data must survive, whenever the old files are removed and
+//! however often a restart repeats the deletion.
 
 use crate::common::offer::Offer;
 use crate::common::{ROOT, append_one, key, log_options, open, overwrite};
@@ -18,7 +18,7 @@ fn pump(disk: &Disk) {
     while disk.pump() {}
 }
 
-/// As the disk's keeper does, which does not run here.
+/// Stands in for the maintenance thread, which does not run here.
 fn empty_trash(fs: &SimFs) {
     fs.remove_dir_all(&Path::new(ROOT).join("trash")).unwrap();
 }
@@ -43,7 +43,7 @@ fn files_of_log(fs: &SimFs) -> Vec<PathBuf> {
     all.filter(|f| f.starts_with(&folder)).collect()
 }
 
-/// What a restart finds, and the next one, which does again what the first did.
+/// Returns the records after a restart, and checks that a second restart finds the same.
 fn restarts(fs: &SimFs, when: &str) -> Vec<u8> {
     let found = [(); 2].map(|()| {
         let disk = open(fs).unwrap_or_else(|e| panic!("{when}: {e}"));
@@ -77,7 +77,7 @@ fn delete_behind_other_work(fs: &SimFs, disk: &Disk) {
     assert_eq!(files_of_log(fs), old);
 }
 
-/// The copier comes to the old files before this piece of the new ones.
+/// The copier removes the old files before this chunk of the new ones arrives.
 fn old_files_go_before(turn: usize, checkpoint: bool, damaged: bool) -> bool {
     let when = format!("before piece {turn}, checkpoint {checkpoint}, damaged {damaged}");
     let fs = SimFs::new(turn as u64 + 1);
@@ -128,7 +128,7 @@ fn files_that_arrive_while_the_old_ones_go_stay() {
     }
 }
 
-/// What the log held after each thing that was asked of it, and how many of those are acknowledged.
+/// The log's contents after each submitted operation, and how many operations are acknowledged.
 #[derive(Default)]
 struct Told {
     states: Vec<Vec<u8>>,
@@ -169,8 +169,8 @@ fn compact(log: &Log, left: Vec<u8>, told: &mut Told) -> Option<()> {
     rewriter.swap(true, told.ask(left)).ok()
 }
 
-/// A log is deleted three times, and comes back with a leader's files or with entries that are compacted;
-/// `None` when the power went. The checkpoint comes at another moment with every seed.
+/// Deletes a log three times, and recreates it from a leader's files or from entries that are then
+/// compacted. Returns `None` if the power failed. The seed decides when a checkpoint is taken.
 fn lives(disk: &Disk, seed: u64, offers: &[Offer], told: &mut Told) -> Option<()> {
     let mut moment = 0;
     let mut perhaps_checkpoint = || {

@@ -1,4 +1,5 @@
-//! A disk that is full and gets room again: nothing waits for ever, and what gives space back needs none.
+//! A disk that fills up and regains space. Nothing waits forever, and operations that free space
+//! need none.
 
 use crate::common::{ROOT, Rng, World, append_one, disk_options, key, log_options, open};
 use logd_storage::vfs::{Fault, RealFs, SimFs, Vfs};
@@ -35,7 +36,7 @@ fn wait_for_next_wal_file(fs: &SimFs) {
 fn with_threads(fs: &SimFs) -> Disk {
     let options = DiskOptions {
         pump: Pump::Threads,
-        // The keeper is not to make room by a checkpoint.
+        // Keeps the maintenance thread from freeing space with a checkpoint.
         checkpoint_every: Duration::from_secs(3_600),
         ..disk_options()
     };
@@ -51,7 +52,7 @@ fn the_last_operation_before_the_disk_was_full_is_done_when_there_is_room() {
     let log = disk.open_log(key(0), log_options()).unwrap();
     let (tell, told) = mpsc::channel();
     let done = Box::new(move |r: std::io::Result<()>| tell.send(r.is_ok()).unwrap());
-    // A vote, behind which no copy comes that would take the mark of the full disk away.
+    // A vote, because no copy follows it that would clear the disk's full flag.
     log.save_vote(b"vote".as_slice().into(), done).unwrap();
     assert!(told.recv_timeout(Duration::from_millis(300)).is_err());
     assert!(!disk.space().accepting);
@@ -252,7 +253,7 @@ fn a_deletion_that_finds_no_room_is_known_until_it_is_durable() {
     assert_eq!(open(&fs).unwrap().logs(), []);
 }
 
-/// Found by hand: connections that took every descriptor had the disk declared failed, and the broker ended.
+/// Client connections can use up all descriptors, which must not fail the disk.
 #[test]
 fn descriptors_that_run_out_for_a_while_end_nothing_and_lose_nothing() {
     for seed in 1..40 {
@@ -319,8 +320,8 @@ fn a_deleted_log_releases_its_files_while_a_handle_remains() {
     assert_eq!(log.fenced(), None);
 }
 
-/// Found by a test on a loaded machine: segments that waited for the checkpoint's sync held every descriptor,
-/// and the checkpoint waited for copies that found none.
+/// If dirty segments held every descriptor, the checkpoint would wait for copies that cannot open
+/// their files.
 #[test]
 fn segments_that_wait_for_their_sync_do_not_take_every_descriptor() {
     let dir = tempfile::tempdir().unwrap();
@@ -362,7 +363,7 @@ fn a_base_that_a_restart_finds_no_room_to_copy_is_not_damaged_and_is_read_when_t
     for file in fs.files().iter().filter(|f| f.starts_with(&segments)) {
         fs.remove_file(file).unwrap();
     }
-    // Room for what a start writes itself, and for nothing else.
+    // Space for the files that a start writes itself, and for nothing else.
     let full = used(&fs);
     let disk = (0..1_000).step_by(8).find_map(|room| {
         fs.inject(Fault::Space(full + room));

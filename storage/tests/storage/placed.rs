@@ -65,7 +65,8 @@ fn the_workloads_of_other_tests_place_some() {
     }
 }
 
-/// Whoever writes a block again may ruin it: what was acknowledged in it is in the write-ahead log, too.
+/// A write may tear the block that it shares with the previous one, so the WAL has a copy of that
+/// block's acknowledged bytes.
 #[test]
 fn a_block_that_a_power_cut_ruined_is_whole_again() {
     let whole = SimFs::new(5);
@@ -163,7 +164,8 @@ fn a_full_disk_starts_after_a_crash_and_serves_what_only_segments_have() {
     fs.reboot();
     let files = fs.files().into_iter().filter_map(|f| fs.contents(&f));
     let full: usize = files.map(|bytes| bytes.len()).sum();
-    // Room for what a start writes itself, and for nothing else. Files may have reserved more than they hold.
+    // Space for the files that a start writes itself, and for nothing else. Files may have reserved
+    // more than they hold.
     let disk = (0..400_000).step_by(64).find_map(|room| {
         fs.inject(Fault::Space(full as u64 + room));
         open(&fs).ok()

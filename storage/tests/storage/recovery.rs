@@ -1,5 +1,5 @@
-//! Directories that somebody damaged: what opens is true, what is not true does not open, and damage is a
-//! torn tail only where power could have torn it.
+//! Recovery of corrupted directories. A directory that opens serves only what was written, and
+//! corruption counts as a torn tail only where a power cut could have caused it.
 
 use crate::common::damage::{Files, SEEDS, apply, damage, disk_of, files_of, made};
 use crate::common::{Held, World, append_one, key, log_options, open, read};
@@ -8,7 +8,7 @@ use logd_storage::{Disk, OpenError};
 use proptest::prelude::*;
 use std::path::PathBuf;
 
-/// What every log says; `None` for one that is fenced or damaged.
+/// The contents of every log; `None` for one that is fenced or corrupt.
 fn look(disk: &Disk, world: &World, when: &str) -> Vec<Option<Held>> {
     world
         .logs()

@@ -1,4 +1,4 @@
-//! Stories of a restart at a bad moment: each one lost entries, or a whole disk, before it was told here.
+//! Restarts at moments that could lose entries or a whole disk.
 
 use crate::common::{
     ROOT, Rng, World, append_one, disk_options, key, log_options, open, overwrite, read,
@@ -202,7 +202,7 @@ fn a_segment_that_first_met_a_full_disk_has_its_name_synced_later() {
             .filter_map(|f| fs.contents(f))
             .map(|c| c.len() as u64)
             .sum();
-        // Room for the write-ahead log's file, not for a segment.
+        // Space for the WAL file, but not for a segment.
         fs.inject(Fault::Space(used + (64 << 10) + 1));
         pump(&disk);
         assert!(disk.checkpoint().is_err(), "nothing fits");
@@ -227,7 +227,7 @@ impl StateSource for Source {
     }
 }
 
-/// An owner as the broker's are: it holds the log whose state it is.
+/// Like the broker's state sources, it holds the log whose state it supplies.
 struct Owner {
     _log: Log,
     gone: Arc<AtomicU64>,
@@ -245,7 +245,8 @@ impl Drop for Owner {
     }
 }
 
-/// It and its log held each other: every deleted topic kept its files open, and their space, until a restart.
+/// An owner and its log refer to each other, which would keep a deleted topic's files open until a
+/// restart.
 #[test]
 fn a_deleted_log_lets_go_of_its_owner() {
     let fs = SimFs::new(1);
@@ -359,7 +360,7 @@ fn a_disk_that_is_dropped_has_stopped_writing_when_it_is_opened_again() {
         let disk = loop {
             match open() {
                 Ok(disk) => break disk,
-                // Its keeper may have the last handle for a moment: until then nobody gets in.
+                // The maintenance thread may briefly hold the last handle, and with it the lock.
                 Err(OpenError::Locked { .. }) if began.elapsed().as_secs() < 120 => {
                     std::thread::yield_now();
                 }
@@ -374,7 +375,7 @@ fn a_disk_that_is_dropped_has_stopped_writing_when_it_is_opened_again() {
 fn checkpoints_under_way_lose_nothing_that_is_acknowledged_meanwhile() {
     for seed in 1..40 {
         let fs = SimFs::new(seed);
-        // The disk's keeper may outlive the last of our handles, but not the power.
+        // The maintenance thread may outlive the test's last handle, but not the power cut.
         let shared: Arc<dyn Vfs> = Arc::new(fs.process());
         let options = logd_storage::DiskOptions {
             pump: logd_storage::Pump::Threads,
@@ -416,7 +417,7 @@ fn checkpoints_under_way_lose_nothing_that_is_acknowledged_meanwhile() {
     }
 }
 
-/// What the tests of crashes stand on: a thread that did not notice the end of its machine.
+/// The crash tests rely on this for threads that outlive a simulated reboot.
 #[test]
 fn whoever_outlives_the_power_changes_nothing_on_the_disk() {
     let fs = SimFs::new(1);

@@ -1,11 +1,12 @@
-//! What offsets need to know of a classic group: who may commit, and which topics are in use.
+//! Decides who may commit offsets to a classic group, and which topics the group uses.
 
 use super::state::{ClassicGroup, Phase};
 use crate::event::{Commit, Refusal};
 use crate::offsets::InUse;
 
 impl ClassicGroup {
-    /// Old producers do not say for which member they commit; those that do are refused when it was replaced (KIP-447).
+    /// Old producers do not name the member that they commit for. A commit that names a member is
+    /// refused if that member was replaced (KIP-447).
     pub fn check_stage(&self, commit: &Commit) -> Result<(), Refusal> {
         let is_anonymous = commit.member_id.is_empty() && commit.instance_id.is_none();
         if commit.generation < 0 && (is_anonymous || matches!(self.phase, Phase::Empty)) {

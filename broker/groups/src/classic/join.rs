@@ -1,9 +1,6 @@
-//! Who may join, and what that sets off.
+//! Handles JoinGroup for a classic group. `rebalance` decides when a generation begins.
 //!
-//! Invariant: an instance id belongs to one member id at a time; whoever held it before is fenced
-//! and told so.
-//!
-//! Not here: when a generation begins (`rebalance`).
+//! An instance id belongs to one member id at a time. Its previous holder is fenced.
 
 use bytes::Bytes;
 
@@ -44,7 +41,7 @@ impl ClassicGroup {
         }
     }
 
-    /// During a rebalance the first members to rejoin get the seats.
+    /// During a rebalance, the first members to rejoin count towards the size limit.
     fn has_room_for(&self, join: &Join) -> bool {
         let instance = join.instance_id.as_ref();
         let id = instance
@@ -68,8 +65,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Without an id, a client that can come back with one is asked to: a join whose answer was
-    /// lost then leaves no phantom member for the others to wait for.
+    /// A client that supports it must first repeat the join with its new id. A lost response then
+    /// leaves no phantom member for the others to wait for.
     fn join_newcomer(
         &mut self,
         now: Millis,
@@ -119,8 +116,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the group is stable and would choose the same protocol with this offer in place
-    /// of the member's old one. Then nobody else needs to know that the member restarted.
+    /// Whether the group is stable and would choose the same protocol if the member's protocols
+    /// were replaced by `protocols`. If so, the member's restart needs no rebalance.
     fn keeps_protocol(&self, id: &Name, offer: &[Protocol]) -> bool {
         let offers = self.metadata.members.values().map(|member| {
             if member.id == *id {
@@ -161,7 +158,7 @@ impl ClassicGroup {
             .get(&id)
             .is_some_and(|member| member.offers(&join.protocols));
         match self.phase {
-            // The answer to its join was lost; it gets the same again.
+            // The previous response was lost, so it is repeated.
             Phase::Completing if unchanged => {
                 self.metadata.repeat_join_response(now, &id, ticket, out)
             }
@@ -228,7 +225,8 @@ impl ClassicGroup {
         let reason = format!("{why}: {id}{}", in_its_words(join.reason.as_ref()));
         member.update(join);
         if let Some(earlier) = member.awaiting_join.replace(ticket) {
-            // The same member asks again, perhaps over a new connection; one seat, one answer.
+            // The member has repeated its request, perhaps over a new connection. Only the latest
+            // request waits.
             out.reply(earlier.accept(JoinReply::Refused(Refusal::RebalanceInProgress)));
         }
         self.rebalance(now, &reason, out);

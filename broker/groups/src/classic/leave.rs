@@ -1,8 +1,6 @@
-//! Who leaves, one or many at once.
+//! Handles LeaveGroup for a classic group. Session timeouts are handled in `state`.
 //!
-//! Invariant: however many leave together, the group rebalances once.
-//!
-//! Not here: members that fall silent (`state`), groups that are deleted (`commit`).
+//! The group rebalances once, however many members leave in one request.
 
 use super::rebalance::Change;
 use super::state::{ClassicGroup, Writing};
@@ -27,11 +25,11 @@ impl ClassicGroup {
             let reason = farewell(&leaving);
             self.membership_shrank(now, &reason, out);
         } else {
-            // A pending member that goes may be the one that the others waited for.
+            // The rebalance may have been waiting only for a pending member that has now left.
             self.complete_join_if_all_came(now, out);
         }
         match &mut self.writing {
-            // The last member is answered only when a crash cannot bring it back.
+            // The last member gets its response only after its removal is committed.
             Some(Writing {
                 change: Change::Emptied { leaver, .. },
                 ..

@@ -1,9 +1,7 @@
-//! One member: what it offers, what it holds, what it waits for.
+//! A member of a classic group: its protocols, its assignment and its waiting requests.
 //!
-//! Invariant: a member waits for at most one join and one sync; parking a second one hands the
-//! first back to be answered.
-//!
-//! Not here: the rules of the group.
+//! At most one JoinGroup and one SyncGroup request wait for each member. A second request replaces
+//! the first, which gets an error.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,11 +12,10 @@ use logd_proto::collect::CollectBTree;
 use crate::event::{Join, JoinReply, Millis, Name, Protocol, SyncReply, Ticket};
 use crate::record::MemberRecord;
 
-/// A new member has asked once and cannot send heartbeats while it waits, so only this notices
-/// that it went away. Kafka's value: longer than the usual rebalance timeout, and bounded.
+/// A new member cannot send heartbeats while its first JoinGroup waits, so only this timeout
+/// detects that it is gone. The value is Kafka's, and exceeds the usual rebalance timeout.
 pub(super) const NEW_MEMBER_TIMEOUT: Millis = 5 * 60 * 1000;
 
-/// One member of a group.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) id: Name,
@@ -29,7 +26,7 @@ pub(super) struct Member {
     pub(super) session_timeout: Millis,
     pub(super) protocols: Vec<Protocol>,
     pub(super) assignment: Bytes,
-    /// The order of arrival: the earliest becomes leader when there is none.
+    /// The order of joining. The earliest member becomes leader when there is none.
     pub(super) seniority: u64,
     /// Not yet part of any generation.
     pub(super) is_new: bool,
@@ -49,35 +46,32 @@ impl Member {
         self.protocols = join.protocols;
     }
 
-    /// A sign of life.
     pub(super) fn renew_session(&mut self, now: Millis) {
         self.session_deadline = now.saturating_add(self.session_timeout);
     }
 
-    /// When silence becomes absence. A parked request is a sign of life, except a newcomer's.
+    /// When the session expires. A waiting request keeps it alive, unless the member is new.
     pub(super) fn expires_at(&self) -> Option<Millis> {
         let parked = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
         (!parked || self.is_new).then_some(self.session_deadline)
     }
 
-    /// Whether it offers exactly this, in this order.
+    /// Whether the member supports exactly these protocols, in this order.
     pub(super) fn offers(&self, protocols: &[Protocol]) -> bool {
         self.protocols == protocols
     }
 
-    /// Whether it offers this protocol, among others.
     pub(super) fn speaks(&self, protocol: &Name) -> bool {
         self.protocols
             .iter()
             .any(|offered| offered.name == *protocol)
     }
 
-    /// What it sent for a protocol.
+    /// The metadata that the member sent for a protocol.
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
         metadata_of(&self.protocols, protocol)
     }
 
-    /// The record that the log keeps of it.
     pub(super) fn record(&self, protocol: &str, assignment: Bytes) -> MemberRecord {
         MemberRecord {
             member_id: self.id.clone(),
@@ -91,7 +85,7 @@ impl Member {
         }
     }
 
-    /// The member as its record tells. It offers the one protocol that was written down.
+    /// Restores a member from its record, which stores only the group's selected protocol.
     pub(super) fn restore(
         record: MemberRecord,
         protocol: &Name,
@@ -129,8 +123,8 @@ pub(super) fn metadata_of(protocols: &[Protocol], name: &str) -> Bytes {
         .unwrap_or_default()
 }
 
-/// The protocol that most members like best among those that all of them offer. A tie goes to
-/// the one that comes first in the alphabet, so that every replay elects the same.
+/// The protocol that most members prefer among those that all support. Ties are broken
+/// alphabetically, so that the result is deterministic.
 pub(super) fn elect_protocol<'a>(
     offers: impl Iterator<Item = &'a [Protocol]> + Clone,
 ) -> Option<Name> {

@@ -1,4 +1,5 @@
-//! The generation and members of a classic group: what its record stores, and the requests that members have parked.
+//! The generation and members of a classic group: what its record stores, and the members' waiting
+//! requests.
 //!
 //! Knows nothing of the group's phase. `ClassicGroup` decides when these change.
 
@@ -33,7 +34,7 @@ pub(crate) struct ClassicMetadata {
     pub(super) members: BTreeMap<Name, Member>,
     /// Instance id to member id.
     pub(super) statics: BTreeMap<Name, Name>,
-    /// Ids given out but not yet used, with the time they lapse.
+    /// Member ids that were issued but not yet used, with their expiry times.
     pub(super) pending: BTreeMap<Name, Millis>,
     next_seniority: u64,
 }
@@ -71,7 +72,7 @@ impl ClassicMetadata {
         self.state_since
     }
 
-    /// Members of this generation, and those who come to the next.
+    /// Counts the members of this generation and those that are joining the next.
     pub fn members_count(&self) -> usize {
         self.members.len()
     }
@@ -112,7 +113,7 @@ impl ClassicMetadata {
         }
     }
 
-    /// Whether the sender may speak for this member in this generation.
+    /// Checks the sender's identity and generation.
     pub(super) fn check_member(
         &self,
         member_id: &Name,
@@ -173,13 +174,13 @@ impl ClassicMetadata {
     pub(super) fn supports(&self, join: &Join) -> bool {
         let speaks = !join.protocol_type.is_empty() && !join.protocols.is_empty();
         let same_type = self.protocol_type.as_ref() == Some(&join.protocol_type);
-        // Asked at each join of a rebalance, so it must not compare everybody with everybody.
+        // This runs for every join of a rebalance, so it must not compare all pairs of members.
         let is_common = |offered: &Protocol| self.members.values().all(|m| m.speaks(&offered.name));
         let in_common = || join.protocols.iter().any(is_common);
         speaks && (self.members.is_empty() || (same_type && in_common()))
     }
 
-    /// The group's record with the new process in the old one's seat.
+    /// The group's record as it will be after the static member is replaced.
     pub(super) fn record_with(&self, replacement: &Replacement) -> Record {
         let Replacement { join, old_id, .. } = replacement;
         let new_id = &join.fresh_member_id;
@@ -202,7 +203,7 @@ impl ClassicMetadata {
         Record::Group(Some(group))
     }
 
-    /// The replacement is in the log.
+    /// Applies a replacement whose record is committed.
     pub(super) fn replace(&mut self, now: Millis, replacement: Replacement, out: &mut Outbox) {
         let Replacement {
             ticket,
@@ -225,8 +226,8 @@ impl ClassicMetadata {
                 ..seat
             }
         } else {
-            // An old client that is told that it leads would assign anew. Told the former
-            // leader's id, it asks for its assignment like everybody else.
+            // An old client that learns that it leads would compute a new assignment. Given the
+            // former leader's id, it fetches its assignment like any other member.
             Joined {
                 leader: leader_before,
                 members: Vec::new(),
@@ -236,7 +237,7 @@ impl ClassicMetadata {
         out.reply(ticket.accept(JoinReply::Joined(answer)));
     }
 
-    /// Moves a seat to a new id. Requests of the old holder that still wait are refused.
+    /// Gives a member a new id. Waiting requests of the old id are fenced.
     pub(super) fn rename(&mut self, old_id: &Name, new_id: &Name, out: &mut Outbox) {
         let Some(mut member) = self.members.remove(old_id) else {
             return;
@@ -269,7 +270,7 @@ impl ClassicMetadata {
         out.reply(ticket.accept(JoinReply::Joined(self.join_response(id))));
     }
 
-    /// Takes a member out; what it waits for ends here.
+    /// Removes a member and fails its waiting requests.
     pub(super) fn remove_member(&mut self, id: &Name, out: &mut Outbox) {
         let Some(mut member) = self.members.remove(id) else {
             return;
@@ -320,7 +321,7 @@ impl ClassicMetadata {
         }
     }
 
-    /// Answers every parked sync with a refusal.
+    /// Fails every waiting SyncGroup request.
     pub(super) fn dismiss_syncs(&mut self, now: Millis, refusal: Refusal, out: &mut Outbox) {
         for member in self.members.values_mut() {
             if let Some(ticket) = member.awaiting_sync.take() {
@@ -330,13 +331,13 @@ impl ClassicMetadata {
         }
     }
 
-    /// The longest time any member asked a rebalance to wait. A record from the log may hold a negative one.
+    /// The longest rebalance timeout of any member. A record from the log may hold a negative one.
     pub(super) fn rebalance_timeout(&self) -> Millis {
         let asked = self.members.values().map(|member| member.rebalance_timeout);
         asked.max().unwrap_or(0).max(0)
     }
 
-    /// A static member keeps its seat until its session ends.
+    /// Removes the members that have not rejoined. A static member stays until its session expires.
     pub(super) fn drop_absent_members(&mut self, out: &mut Outbox) {
         let absent: Vec<Name> = self
             .members
@@ -350,7 +351,7 @@ impl ClassicMetadata {
         }
     }
 
-    /// The leader stays if it came; else the longest-standing member that did.
+    /// Keeps the leader if it has rejoined. Otherwise picks the oldest member that has.
     pub(super) fn elect_leader(&self) -> Option<Name> {
         let came = |member: &&Member| member.awaiting_join.is_some();
         let incumbent = self
@@ -368,7 +369,7 @@ impl ClassicMetadata {
             .map(|member| member.id.clone())
     }
 
-    /// The group's record, as it will be.
+    /// Builds the group's record for a change that is not yet applied.
     pub(super) fn record(
         &self,
         generation: i32,
@@ -393,7 +394,7 @@ impl ClassicMetadata {
         }))
     }
 
-    /// A member's seat in the current generation; the leader's comes with the list of all members.
+    /// A member's JoinGroup response for the current generation. The leader's lists all members.
     pub(super) fn join_response(&self, member_id: &Name) -> Joined {
         let leads = self.leader.as_ref() == Some(member_id);
         Joined {

@@ -1,9 +1,7 @@
-//! How one generation ends and the next begins.
+//! Rebalances a classic group: ends one generation and begins the next.
 //!
-//! Invariant: a generation's number rises by one each time, is written before anybody learns it,
-//! and a new one is proposed only when every known member has asked to join, or its time is up.
-//!
-//! Not here: who may join (`join`) and what the leader decides (`sync`).
+//! The generation increases by one each time, and is committed before any client learns it. A new
+//! generation is proposed only when every known member has rejoined or the rebalance has timed out.
 
 use std::collections::BTreeMap;
 
@@ -16,22 +14,22 @@ use crate::event::{JoinReply, Millis, Name, Parked, Refusal, WriteError};
 use crate::outbox::Outbox;
 use logd_base::text::plural;
 
-/// How soon a group whose last member is gone tries again to write that down.
+/// How soon a group that has lost its last member retries a failed write of that change.
 const EMPTYING_RETRY_MS: Millis = 1_000;
 
-/// How long a group waits at least for static members of which none came, whatever they asked for.
+/// The minimum wait for static members when none has rejoined, whatever their rebalance timeout.
 const STATICS_WAIT_MS: Millis = 1_000;
 
-/// An empty group's first wait.
+/// The initial rebalance delay of a group that was empty.
 #[derive(Debug)]
 pub(super) struct Initial {
-    /// How much longer newcomers may extend the wait.
+    /// How much longer new members may extend the delay.
     left: Millis,
-    /// Somebody came since the wait began.
+    /// Whether a member has joined since the delay was last extended.
     pub(super) newcomer: bool,
 }
 
-/// A change of the membership that becomes real when its record is applied.
+/// A change of the membership that takes effect when its record is committed.
 #[derive(Debug)]
 pub(super) enum Change {
     /// The next generation, with members.
@@ -41,13 +39,13 @@ pub(super) enum Change {
         leader: Name,
         since: Millis,
     },
-    /// The next generation, without members; the leave that caused it is answered then.
+    /// The next generation, without members. `leave_reply` is sent when it is committed.
     Emptied {
         generation: i32,
         since: Millis,
         leaver: Option<Parked>,
     },
-    /// The leader's decision.
+    /// The assignment that the leader computed.
     Assignment {
         shares: BTreeMap<Name, Bytes>,
         since: Millis,
@@ -57,7 +55,7 @@ pub(super) enum Change {
 }
 
 impl ClassicGroup {
-    /// Calls for a rebalance, or, if one is under way, sees whether it can complete.
+    /// Starts a rebalance, or tries to complete the one in progress.
     pub(super) fn rebalance(&mut self, now: Millis, reason: &str, out: &mut Outbox) {
         match self.phase {
             Phase::Preparing { .. } => self.complete_join_if_all_came(now, out),
@@ -67,7 +65,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A member left or fell silent.
+    /// Call this after a member has left or timed out.
     pub(super) fn membership_shrank(&mut self, now: Millis, reason: &str, out: &mut Outbox) {
         if !matches!(self.phase, Phase::Empty) {
             self.rebalance(now, reason, out);
@@ -106,7 +104,7 @@ impl ClassicGroup {
         }
     }
 
-    /// An empty group's first wait is never cut short: more members are expected.
+    /// The initial rebalance delay is never cut short, because more members are expected.
     pub(super) fn complete_join_if_all_came(&mut self, now: Millis, out: &mut Outbox) {
         let all_came = self
             .metadata
@@ -119,7 +117,6 @@ impl ClassicGroup {
         }
     }
 
-    /// The time to join is up.
     pub(super) fn on_join_deadline(&mut self, now: Millis, out: &mut Outbox) {
         let delay = self.limits.initial_rebalance_delay_ms;
         if let Phase::Preparing {
@@ -146,7 +143,7 @@ impl ClassicGroup {
         } else if let Some(leader) = self.metadata.elect_leader() {
             self.write_generation(out.timestamp(now), generation, leader, out);
         } else {
-            // Only static members are left and none came back yet: keep their seats.
+            // Only static members are left, and none has rejoined yet. They stay in the group.
             let wait = self.metadata.rebalance_timeout().max(STATICS_WAIT_MS);
             self.phase = Phase::Preparing {
                 deadline: now.saturating_add(wait),
@@ -180,8 +177,7 @@ impl ClassicGroup {
             Some(protocol.clone()),
             Some(leader.clone()),
             since,
-            // No shares yet: that is how a reader of the log knows that the leader's decision
-            // is still to come.
+            // Empty assignments tell a reader of the log that the leader has not yet sent any.
             |_| Bytes::new(),
         );
         let change = Change::Generation {
@@ -193,7 +189,7 @@ impl ClassicGroup {
         self.write(change, vec![record], out);
     }
 
-    /// The record is applied, so the change takes effect.
+    /// Applies a change whose record is committed.
     pub(super) fn apply(&mut self, now: Millis, change: Change, out: &mut Outbox) {
         match change {
             Change::Generation {
@@ -262,8 +258,7 @@ impl ClassicGroup {
         self.sync_deadline = Some(now.saturating_add(self.metadata.rebalance_timeout()));
     }
 
-    /// The record will never be applied. Nobody was told of the change, so the group stays as it
-    /// was.
+    /// Handles a failed write. No client has learned of the change, so the group stays as it was.
     pub(super) fn undo(&mut self, now: Millis, change: Change, why: WriteError, out: &mut Outbox) {
         let refusal = match why {
             WriteError::Unavailable | WriteError::Overloaded => Refusal::NotAvailable,
@@ -292,7 +287,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The members keep their seats for one more rebalance timeout, so that they can ask again.
+    /// Fails the waiting JoinGroup requests. The members stay for one more rebalance timeout, so
+    /// that they can retry.
     pub(super) fn send_joiners_back(&mut self, now: Millis, refusal: Refusal, out: &mut Outbox) {
         for member in self.metadata.members.values_mut() {
             if let Some(ticket) = member.awaiting_join.take() {

@@ -15,16 +15,16 @@ use crate::outbox::Outbox;
 use crate::record::Record;
 use logd_base::text::plural;
 
-/// Stands for the time since which a group is stable, if nobody got a share. The record of a generation that still waits for
-/// its leader has no shares either, but a real time.
+/// Stored as the state's timestamp when a stable group has only empty assignments. This tells it
+/// apart from a generation that still waits for its leader's assignment, whose record has a real
+/// timestamp.
 pub(super) const STABLE_WITHOUT_SHARES: Millis = -1;
 
-/// Where a group is in its life.
 #[derive(Debug)]
 pub(super) enum Phase {
     /// No members.
     Empty,
-    /// Members are called to join the next generation.
+    /// Waiting for the members to rejoin.
     Preparing {
         /// Members that have not joined by then are removed.
         deadline: Millis,
@@ -37,7 +37,7 @@ pub(super) enum Phase {
     Stable,
 }
 
-/// A change of the membership on its way into the log.
+/// A change of the membership that is being written.
 #[derive(Debug)]
 pub(super) struct Writing {
     pub(super) token: Token,
@@ -66,7 +66,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Starts the clocks of a group that was read from the log.
+    /// Starts the timers of a group that was loaded from the log.
     pub fn wake(&mut self, now: Millis, out: &mut Outbox) {
         for member in self.metadata.members.values_mut() {
             member.renew_session(now);
@@ -92,7 +92,7 @@ impl ClassicGroup {
         }
     }
 
-    /// When a tick is due next. None while a write is on its way: its outcome comes first.
+    /// When the next tick is due. Timers are suspended while a write is in flight.
     pub fn next_deadline(&self) -> Option<Millis> {
         if self.writing.is_some() {
             return None;
@@ -113,7 +113,7 @@ impl ClassicGroup {
             .min()
     }
 
-    /// Whether nothing would be lost by dropping the group: nobody in it, nothing remembered.
+    /// Whether the group has no members and no stored state, and so can be dropped.
     pub fn is_vacant(&self) -> bool {
         matches!(self.phase, Phase::Empty)
             && self.metadata.generation == 0

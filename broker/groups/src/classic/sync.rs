@@ -1,9 +1,7 @@
-//! Who gets which share: the leader's decision on its way to everybody.
+//! Handles SyncGroup: distributes the assignment that the group's leader computed.
 //!
-//! Invariant: nobody gets a share of a generation other than the one it names, and nobody gets
-//! one before it is in the log.
-//!
-//! Not here: the decision itself, which is the leader's.
+//! A member gets an assignment only for the generation that it names, and only after the assignment
+//! is committed.
 
 use std::collections::BTreeMap;
 
@@ -65,13 +63,13 @@ impl ClassicGroup {
             self.metadata.protocol.clone(),
             self.metadata.leader.clone(),
             since,
-            // A member that the leader left out gets an empty share.
+            // A member that the leader left out gets an empty assignment.
             |member| shares.get(&member.id).cloned().unwrap_or_default(),
         );
         self.write(Change::Assignment { shares, since }, vec![record], out);
     }
 
-    /// The decision is in the log: everybody may know.
+    /// Applies a committed assignment, and responds to the waiting members.
     pub(super) fn assign(
         &mut self,
         now: Millis,
@@ -132,7 +130,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Members that joined but never asked for their share hold partitions that nobody reads.
+    /// Removes the members that joined but never synced, because nobody reads their partitions.
     pub(super) fn on_sync_deadline(&mut self, now: Millis, out: &mut Outbox) {
         self.sync_deadline = None;
         let missing: Vec<Name> = self

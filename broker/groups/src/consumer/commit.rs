@@ -1,4 +1,5 @@
-//! What offsets need to know of a consumer group: who may commit and fetch, and which topics are in use.
+//! Decides who may commit and fetch the offsets of a consumer group, and which topics the group
+//! uses.
 
 use super::state::ConsumerGroup;
 use crate::catalog::Catalog;

@@ -43,7 +43,7 @@ pub(crate) struct Journal {
     /// The changes after `committed`, with their sizes.
     queue: VecDeque<(Vec<Record>, usize)>,
     queued_bytes: usize,
-    /// The write of so many changes from the front of the queue.
+    /// The in-flight write, and the number of changes at the front of the queue that it covers.
     in_flight: Option<(Token, usize)>,
     retry_at: Option<Millis>,
     waiters: Vec<(Sequence, Waiter)>,

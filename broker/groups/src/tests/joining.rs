@@ -261,7 +261,7 @@ fn trap_24_the_protocol_is_one_that_all_support_and_most_prefer() {
     assert_eq!(refused(world.join(mute)), Refusal::InconsistentProtocol);
 }
 
-/// Comparing each with each at every join would take longer than any test does.
+/// Comparing all pairs of members at every join would exceed the test's time limit.
 #[test]
 fn a_very_large_group_rebalances_too() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! What survives: replies wait for the log, and a crash takes back nothing that was told.
+//! Durability: replies wait for the log, and a crash undoes nothing that a client was told.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Stories about one group: requests go in, answers come out, and a list stands for the log.
+//! Tests of one group's state machine, with a list in place of the log.
 
 mod consumer;
 mod joining;
@@ -39,7 +39,7 @@ impl Group {
     }
 }
 
-/// What the log has.
+/// An entry of the simulated log.
 #[derive(Clone, Debug)]
 pub(super) enum Entry {
     Record(Record, Option<Producer>),
@@ -52,7 +52,7 @@ pub(super) struct World {
     pub(super) group: Group,
     pub(super) now: Millis,
     pub(super) log: Vec<Entry>,
-    /// Writes whose outcome is still open; empty while the log is prompt.
+    /// Writes that have not completed. Always empty while `writes_immediately` is set.
     pub(super) open: Vec<(Token, Vec<Record>, Option<Producer>)>,
     pub(super) prompt: bool,
     pub(super) catalog: Catalog,
@@ -112,7 +112,7 @@ impl World {
         }
     }
 
-    /// The log has the next write, and the group has not heard of it.
+    /// Appends the next write to the log without notifying the group.
     pub(super) fn write_next(&mut self) -> Token {
         let (token, records, staged_by) = self.open.remove(0);
         let entries = records.into_iter().map(|r| Entry::Record(r, staged_by));
@@ -245,7 +245,7 @@ impl World {
         now(self.ask(Event::Describe))
     }
 
-    /// Two members, `a` the leader, stable at generation 1... or later.
+    /// Forms a stable group of the leader `a-1` and the member `b-2`, and returns its generation.
     pub(super) fn stable_pair(&mut self) -> i32 {
         let mut a = self.join(old_client("a"));
         self.pass(5_000);
@@ -262,12 +262,12 @@ impl World {
     }
 }
 
-/// An answer that must have arrived.
+/// Takes a response that must have arrived.
 pub(super) fn now<T>(mut answer: Answer<T>) -> T {
     answer.try_recv().expect("answered by now")
 }
 
-/// Whether an answer is still to come.
+/// Whether the response is still pending.
 pub(super) fn waits<T>(answer: &mut Answer<T>) -> bool {
     matches!(answer.try_recv(), Err(oneshot::error::TryRecvError::Empty))
 }

@@ -74,7 +74,7 @@ fn a_group_with_nothing_else_is_kept_while_they_are_open() {
 }
 
 proptest! {
-    /// Whoever reads the log knows the same as who has written it.
+    /// Replaying the log gives the same offsets as the coordinator that wrote it has.
     #[test]
     fn trap_39_another_coordinator_gives_the_same_answer(
         acts in prop::collection::vec((0..5_u8, 0..3_i64, 0..100_i64), 1..40),

@@ -1,4 +1,4 @@
-//! Static members: a process restarts, its seat stays.
+//! Static members, which keep their membership across restarts.
 
 use super::*;
 

@@ -1,9 +1,8 @@
 //! DescribeAcls, CreateAcls and DeleteAcls.
 //!
-//! Promise: filters find what they find in Kafka. To create what exists is a success, and so is to delete nothing.
-//! While ACLs do not count (`auth.acls = "off"`) they can be neither seen nor changed, as in a Kafka without an
-//! authorizer.
-//! Not here: what ACLs mean (`access`), and where they are kept (`cluster`).
+//! Filters match the same ACLs as in Kafka. Creating an existing ACL succeeds, and so does a
+//! deletion that matches nothing. With `auth.acls = "off"`, ACLs can be neither listed nor changed,
+//! as in Kafka without an authorizer. `access` evaluates ACLs, and `cluster` stores them.
 
 use super::{Context, Services, errors};
 use logd_base::access::{
@@ -21,13 +20,13 @@ use logd_proto::messages::{
 use logd_proto::{ErrorCode, StrBytes, message};
 use std::sync::Arc;
 
-/// In a filter: everything. The other numbers are in `access`.
+/// The filter code that matches every value. The other codes are defined in `access`.
 const ANY: i8 = 1;
 
-/// Among the patterns of a filter: all ACLs that count for the name.
+/// The pattern filter that matches every ACL that applies to the name.
 const MATCH: i8 = 2;
 
-/// The code, and a sentence for the user.
+/// An error code with its message.
 type Refused = (ErrorCode, String);
 
 fn invalid(why: impl Into<String>) -> Refused {
@@ -86,7 +85,7 @@ pub fn describe(
     }
 }
 
-/// ACLs come in the order of their resources.
+/// Expects the ACLs to be sorted by resource.
 fn by_resource<'a>(acls: impl Iterator<Item = &'a Acl>) -> Vec<DescribeAclsResource> {
     let mut last = None;
     let mut resources: Vec<DescribeAclsResource> = Vec::new();
@@ -206,7 +205,7 @@ async fn alter(services: &Services, add: Vec<Acl>, remove: Vec<Acl>) -> Result<(
     done.map_err(|error| (errors::alter_access(&error), error.to_string()))
 }
 
-/// What a number stands for.
+/// Decodes the wire code of an enum.
 fn known<T>(what: &str, code: i8, of: impl Fn(i8) -> Option<T>) -> Result<T, Refused> {
     of(code).ok_or_else(|| invalid(format!("there is no {what} of number {code}")))
 }
@@ -226,7 +225,7 @@ fn acl(wanted: &AclCreation) -> Result<Acl, Refused> {
     Ok(acl)
 }
 
-/// `None`: any.
+/// Decodes the code of a filter field. `None` matches any value.
 fn filtered<T>(what: &str, code: i8, of: impl Fn(i8) -> Option<T>) -> Result<Option<T>, Refused> {
     match code {
         ANY => Ok(None),

@@ -1,4 +1,5 @@
-//! The addresses that clients are told. Internal listeners have no sockets, so their addresses only name a broker.
+//! The addresses advertised to clients. Internal listeners have no sockets, so their addresses only
+//! identify a broker.
 
 use logd_cluster::BrokerInfo;
 

@@ -1,4 +1,4 @@
-//! DescribeCluster: the brokers, with the addresses advertised for the listener that was asked.
+//! DescribeCluster: lists the brokers with their advertised addresses for the request's listener.
 
 use super::metadata::{brokers, listed_controller};
 use super::{Context, Services, errors, operations};
@@ -6,7 +6,7 @@ use logd_proto::messages::describe_cluster_response::DescribeClusterBroker;
 use logd_proto::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use logd_proto::{ErrorCode, message};
 
-/// The kinds of endpoints there are (KIP-919). Here a controller is a broker like any other.
+/// Endpoint types (KIP-919). logd has no separate controller endpoints.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 

@@ -1,9 +1,9 @@
-//! Configurations of topics, brokers and groups: shown and changed.
+//! Describes and alters the configurations of topics, brokers and groups.
 //!
-//! Any broker changes all of them, and shows those of topics and groups. Only a broker itself can
-//! show its own settings, as only it knows what it was started with. The settings for all brokers
-//! belong to a resource without a name, which any broker shows.
-//! Not here: what configurations there are (`config`).
+//! Any broker can alter all of them, and can describe topics and groups. Only a broker itself can
+//! describe its own settings, because only it knows its static configuration. The cluster-wide
+//! broker settings are the resource with an empty name, which any broker can describe. The settings
+//! are declared in `config`.
 
 mod alter;
 mod describe;
@@ -18,12 +18,13 @@ use logd_base::config::topic::{ConfigEntry, Kind, Source};
 use logd_proto::messages::create_topics_response::CreatableTopicConfigs;
 use logd_proto::{StrBytes, message};
 
-/// Kafka's numbers for what can have a configuration.
+/// Kafka's codes for config resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
 
-/// What a client needs a permission for. All that is neither a topic nor a group belongs to the cluster.
+/// The ACL resource that protects a config resource. Anything but a topic or a group belongs to the
+/// cluster.
 fn guarded(kind: i8, name: &str) -> Resource<'_> {
     match kind {
         TOPIC => Resource::topic(name),
@@ -32,8 +33,7 @@ fn guarded(kind: i8, name: &str) -> Resource<'_> {
     }
 }
 
-/// The number of the broker that a resource names; `None` for an empty name, which means all
-/// brokers.
+/// Parses the name of a broker resource. An empty name means all brokers, and gives `None`.
 ///
 /// # Errors
 /// The name, if it is neither empty nor a number.
@@ -68,7 +68,7 @@ fn kind_code(kind: Kind) -> i8 {
     }
 }
 
-/// A configuration, as the answer to CreateTopics shows it.
+/// Encodes a config entry for a CreateTopics response.
 pub(super) fn created(described: &ConfigEntry) -> CreatableTopicConfigs {
     message!(CreatableTopicConfigs {
         name: described.name.as_str().into(),

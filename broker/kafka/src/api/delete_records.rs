@@ -1,4 +1,4 @@
-//! DeleteRecords: each partition's leader moves the log's start in the whole group.
+//! DeleteRecords: each partition's leader advances the log start offset on all replicas.
 
 use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
 use super::{Context, Services, errors};
@@ -16,14 +16,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Partitions of one request that are worked on at once: their commands then share syncs.
+/// The partitions of a request are processed concurrently, so that their commands share flushes.
 const AT_ONCE: usize = 64;
 
-/// Moving a log's start takes a sync here, where Kafka only notes it. So a client's limit of 0
-/// means that nobody should wait for followers, not that nothing should be done.
+/// Advancing the log start offset needs a flush, unlike in Kafka. A client's timeout of 0 means "do
+/// not wait for followers", and must not prevent the deletion.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
-/// The log's start is not known.
+/// The log start offset is unknown.
 const NO_OFFSET: i64 = -1;
 
 pub async fn delete(

@@ -1,7 +1,7 @@
-//! ElectLeaders: leadership goes to the first of a partition's replicas.
+//! ElectLeaders: moves leadership to a partition's preferred (first) replica.
 //!
-//! An election here is a hand-over by the leader, whichever broker that is; a group without a leader
-//! finds one by itself. Unclean elections do not exist: they are refused with the reason.
+//! An election is a leadership transfer by the current leader. A Raft group without a leader elects
+//! one by itself. Unclean elections are not supported, and are rejected with an explanation.
 
 use super::{Context, Services, errors};
 use futures_util::StreamExt;
@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Hand-overs that one request has under way.
+/// The most leadership transfers that one request runs concurrently.
 const AT_ONCE: usize = 16;
 
-/// The election's type is in the request from here on.
+/// From this version on, the request has an election type.
 const SAYS_TYPE: i16 = 1;
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
@@ -61,7 +61,8 @@ pub async fn elect(
     while let Some((topic, partition_id, done)) = results.next().await {
         let (code, why) = match done {
             Ok(()) => (ErrorCode::None, None),
-            // A request for all partitions is told only of those that needed an election.
+            // The response to a request for all partitions lists only those that needed an
+            // election.
             Err((ErrorCode::ElectionNotNeeded, _)) if everything => continue,
             Err((code, why)) => (code, Some(why)),
         };
@@ -83,7 +84,7 @@ pub async fn elect(
     })
 }
 
-/// The first versions have no place for the code but the partitions that were named.
+/// The first versions have no top-level error code, so each requested partition carries it too.
 fn denied(request: ElectLeadersRequest) -> ElectLeadersResponse {
     let (error_code, error_message) = errors::denied_on_cluster(Operation::Alter);
     let topics = request.topic_partitions.into_iter().flatten();

@@ -1,5 +1,5 @@
-//! The one table from our errors to Kafka's codes. Every match is exhaustive: a new error has to say here
-//! what a client is told.
+//! Maps logd's errors to Kafka's error codes. Every match is exhaustive, so a new error does not
+//! compile until it has a code.
 
 use super::configs::{AlterConfigsError, DescribeConfigsError};
 use logd_base::access::{Kind, Operation};
@@ -13,14 +13,14 @@ use logd_proto::api::served::ApiKey;
 use logd_proto::{ErrorCode, StrBytes};
 use logd_replication::partition::{AppendError, DeleteRecordsError, ReadError, VerificationError};
 
-/// Versions from which clients of an API know a code.
+/// The first API versions whose clients know each code.
 const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
 const FETCH_STORAGE_ERROR_SINCE: i16 = 6;
 const TRANSACTION_ABORTABLE_SINCE: i16 = 11;
 const CONCURRENT_TRANSACTIONS_SINCE: i16 = 12;
 
-/// Replaces a code that clients of this version do not know, or do not expect in this answer: they
-/// would give up. The replacement makes them ask again. Kafka chooses the same ones.
+/// Replaces a code that clients of this API version do not know or expect, and would treat as
+/// fatal, with one that makes them retry. Kafka uses the same replacements.
 pub fn understood(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
     match (api, code) {
         (ApiKey::ListOffsets, ErrorCode::OffsetNotAvailable)
@@ -48,7 +48,7 @@ pub fn understood(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
     }
 }
 
-/// A code as it goes into an answer: counted, if it is an error.
+/// Returns the code's number for a response, and counts errors in the metrics.
 pub fn told(code: ErrorCode) -> i16 {
     if !code.is_none() {
         metrics::error_answered(code);
@@ -56,7 +56,7 @@ pub fn told(code: ErrorCode) -> i16 {
     code.code()
 }
 
-/// For whoever may not use a resource.
+/// The authorization error for a resource type.
 pub fn denied(kind: Kind) -> ErrorCode {
     match kind {
         Kind::Topic => ErrorCode::TopicAuthorizationFailed,
@@ -66,7 +66,7 @@ pub fn denied(kind: Kind) -> ErrorCode {
     }
 }
 
-/// For whoever may not do this with the cluster: the code, and a sentence for the answers that have room for one.
+/// The code and message for a client that lacks this permission on the cluster.
 pub fn denied_on_cluster(operation: Operation) -> (i16, Option<StrBytes>) {
     (
         told(denied(Kind::Cluster)),
@@ -104,7 +104,7 @@ pub fn append(error: &AppendError) -> ErrorCode {
         }
         AppendError::OutsideTransaction { .. } => ErrorCode::InvalidTxnState,
         AppendError::OutdatedCoordinator { .. } => ErrorCode::TransactionCoordinatorFenced,
-        // On this code clients send a batch again, and it says that the batch is not in the log.
+        // This code makes clients retry, and guarantees that the batch was not appended.
         AppendError::RetryInOrder { .. }
         | AppendError::Overloaded
         | AppendError::TooManyProducers

@@ -37,13 +37,13 @@ const KAFKA_FEATURES: [(&str, i16); 4] = [
 /// Clients of older versions cannot read a feature whose lowest level is 0.
 const LEVEL_0_SINCE: i16 = 4;
 
-/// How far operators let the level rise.
+/// The setting with which operators cap the level.
 const HELD_AT: &str = "logd.node.feature_level_max";
 
 /// From this version on there are no results for single features.
 const WITHOUT_RESULTS: i16 = 2;
 
-/// How long an answer waits at most until the level has risen.
+/// The longest that a response waits for the level to rise.
 const PATIENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Levels in the protocol's numbers.
@@ -161,7 +161,8 @@ fn decide(view: &ClusterState, wanted: &FeatureUpdateKey) -> Result<Option<Featu
     Ok((level > now).then_some(level))
 }
 
-/// All brokers understand the level, so operators hold it back: from now on at this one.
+/// Raises the operators' cap to `level` and waits for the cluster to reach it. All brokers support
+/// the level, so only the cap can be holding it back.
 async fn rise(cluster: &Cluster, level: FeatureLevel, patience: Duration) -> Result<(), Refused> {
     let held_at = (HELD_AT.to_owned(), ConfigChange::Set(level.to_string()));
     let alteration = Alteration {
@@ -186,7 +187,7 @@ fn answer(version: i16, results: Vec<(StrBytes, Option<Refused>)>) -> UpdateFeat
         Some((code, why)) => (errors::told(code), Some(StrBytes::from(why))),
         None => (0, None),
     };
-    // Clients of all versions look here first.
+    // Clients of all versions check the top-level error first.
     let refused = results.iter().find_map(|(_, refused)| refused.clone());
     let (error_code, error_message) = coded(refused);
     let single = results.into_iter().filter(|_| version < WITHOUT_RESULTS);

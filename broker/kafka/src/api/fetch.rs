@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// From here on topics are named by id (KIP-516).
+/// From this version on, topics are identified by ID (KIP-516).
 const BY_TOPIC_ID: i16 = 13;
 
 /// Earlier versions have the field for a leader, but none for its address (KIP-951). kafka-python's consumer ends if it is
@@ -89,7 +89,7 @@ async fn fetch_in_session(
     let results = read_or_wait(services, &reader, request.max_wait_ms, &mut fetch, parked).await?;
     let wait = services.fetched(context, results.budget.record_bytes());
     if !wait.is_zero() {
-        // The session stays as it was, so what was read comes again with the next answer.
+        // The session is unchanged, so the next response contains these records again.
         return Ok(FetchResponse {
             throttle_time_ms: throttle::told(wait),
             ..empty_response(ErrorCode::None, fetch.session_id())

@@ -10,7 +10,7 @@ use logd_proto::{ErrorCode, StrBytes, message};
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// From here on one request asks for several (KIP-699).
+/// From this version on, a request can have several keys (KIP-699).
 const SEVERAL: i16 = 4;
 
 /// Key types. Only Kafka's brokers ask for the third; members of share groups ask for their group.

@@ -1,9 +1,8 @@
-//! Consumer groups in Kafka's words: requests become events of [`logd_groups`], answers become
-//! responses, refusals become codes.
+//! The Kafka APIs of consumer groups. Converts requests to events of [`logd_groups`], which has all
+//! the group logic, and converts the results to responses and error codes.
 //!
-//! Promise: a request's event is in its group's queue when its handler returns, so a connection's
-//! requests reach their groups in order; the answer comes with the future it returns.
-//! Not here: any rule about groups.
+//! A request's event is queued for its group by the time that the handler returns, so a
+//! connection's requests reach their groups in order. The returned future yields the response.
 
 pub(super) mod consumer_describe;
 pub(super) mod consumer_heartbeat;
@@ -32,7 +31,7 @@ impl Services {
     }
 }
 
-/// The one table from a group's refusals to Kafka's codes.
+/// Maps a group's errors to Kafka's codes.
 pub(super) fn code(refusal: Refusal) -> ErrorCode {
     match refusal {
         Refusal::InvalidGroupId => ErrorCode::InvalidGroupId,
@@ -45,7 +44,7 @@ pub(super) fn code(refusal: Refusal) -> ErrorCode {
         Refusal::GroupFull => ErrorCode::GroupMaxSizeReached,
         Refusal::MetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,
         Refusal::CommitTooLarge => ErrorCode::InvalidCommitOffsetSize,
-        // No code of its own: Kafka says the same when its record outgrows the topic's limit.
+        // Kafka returns the same code when the group's record exceeds the topic's size limit.
         Refusal::GroupTooLarge => ErrorCode::UnknownServerError,
         Refusal::NonEmpty => ErrorCode::NonEmptyGroup,
         Refusal::NotFound | Refusal::UpgradeRefused(_) => ErrorCode::GroupIdNotFound,
@@ -63,27 +62,27 @@ pub(super) fn code(refusal: Refusal) -> ErrorCode {
     }
 }
 
-/// The number on the wire for a verdict.
+/// The wire error code of a result.
 fn verdict(outcome: Result<(), Refusal>) -> i16 {
     told(outcome.map_or_else(code, |()| ErrorCode::None))
 }
 
-/// The group's answer, unless the request or the group was refused.
+/// Waits for the group's reply, unless the submission failed.
 async fn outcome<T>(
     submitted: Result<logd_groups::Answer<Result<T, Refusal>>, Refusal>,
 ) -> Result<T, Refusal> {
     submitted?.wait().await?
 }
 
-/// The same for a request that may have been refused before the group saw it.
+/// Like [`await_reply`], for a request that may have been rejected before it reached the group.
 async fn settled<T>(
     submitted: Result<logd_groups::Answer<Result<T, Refusal>>, ErrorCode>,
 ) -> Result<T, ErrorCode> {
     outcome(Ok(submitted?)).await.map_err(code)
 }
 
-/// The answer. If the broker stops first, a refusal that sends the client to look for its
-/// coordinator again: an answer that depends on other members could take minutes.
+/// Waits for the reply. If the broker stops first, tells the client to find its coordinator again,
+/// because a reply that depends on other members could take minutes.
 async fn unless_stopped<T>(
     answer: impl Future<Output = Result<T, Refusal>>,
     stop: impl Future<Output = ()>,
@@ -95,7 +94,7 @@ async fn unless_stopped<T>(
     }
 }
 
-/// Membership needs a group with a name; offsets, for the sake of very old clients, do not.
+/// Membership needs a group ID. Offset requests may have an empty one, for very old clients.
 fn named(group: &StrBytes) -> Result<&str, Refusal> {
     if group.is_empty() {
         Err(Refusal::InvalidGroupId)
@@ -104,12 +103,12 @@ fn named(group: &StrBytes) -> Result<&str, Refusal> {
     }
 }
 
-/// A copy: a slice of the request would keep its whole frame in memory.
+/// Copies the text, because a slice of the request would keep its whole frame in memory.
 fn name(text: &StrBytes) -> Name {
     Name::from(text.as_str())
 }
 
-/// A copy too; an empty instance id means none.
+/// Copies the text. An empty instance ID means none.
 fn instance(text: Option<&StrBytes>) -> Option<Name> {
     text.filter(|text| !text.is_empty()).map(name)
 }

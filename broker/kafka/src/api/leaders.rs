@@ -1,4 +1,4 @@
-//! Who leads a partition and which replicas are in sync, as clients are told.
+//! Looks up the leader and the ISR of a partition for responses to clients.
 //!
 //! The metadata, the peers' liveness and the time are read once for a request. Claims are read once for a topic.
 
@@ -53,7 +53,7 @@ impl Services {
     }
 }
 
-/// Do not keep it across a wait.
+/// A snapshot for one request. Do not keep it across a wait.
 pub(super) struct LeaderLookup<'a> {
     pub services: &'a Services,
     pub view: Arc<ClusterState>,

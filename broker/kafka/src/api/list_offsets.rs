@@ -1,4 +1,4 @@
-//! ListOffsets: from a time, or one of Kafka's special times, to an offset.
+//! ListOffsets: finds the offset for a timestamp, or for one of Kafka's special timestamps.
 
 use super::fetch::READ_COMMITTED;
 use super::topic_resolver::{TopicAccess, TopicRef, TopicResolver};
@@ -36,7 +36,7 @@ const EARLIEST_LOCAL_SINCE: i16 = 8;
 const LATEST_TIERED_SINCE: i16 = 9;
 const EARLIEST_PENDING_UPLOAD_SINCE: i16 = 11;
 
-/// Versions from which an answer has a leader epoch.
+/// From this version on, the response has a leader epoch.
 const LEADER_EPOCH_SINCE: i16 = 4;
 
 /// Lookups of one request that run at once. One in the bucket takes several round trips.
@@ -86,7 +86,7 @@ pub async fn answer(
             }));
         }
     }
-    // All at once: each may wait for a majority.
+    // Check concurrently, because each check may wait for a majority.
     let leader_wait = LeaderWait::default();
     let checks = slow.iter().map(|(_, partition, wanted)| {
         check_led(partition, wanted.current_leader_epoch, &leader_wait)
@@ -158,7 +158,8 @@ fn repeated_partitions(request: &ListOffsetsRequest) -> HashSet<(&str, i32)> {
     repeated
 }
 
-/// The usual request, for the end of a partition whose leader is confirmed already. `None` for any other.
+/// The fast path: the end offset of a partition whose leadership is already confirmed. `None` for
+/// any other request.
 fn end_at_once(
     partition: &Partition,
     wanted: &ListOffsetsPartition,
@@ -219,7 +220,7 @@ fn respond(
 async fn check_led(partition: &Partition, epoch: i32, wait: &LeaderWait) -> Result<(), ErrorCode> {
     match partition.reader().check_epoch(epoch, wait).await {
         Ok(()) => Ok(()),
-        // A new leader that does not know yet what is committed: the client asks it again.
+        // A new leader does not know yet what is committed. This code makes the client retry here.
         Err(ReadError::NotLeader { .. }) if partition.outlook().leads => {
             Err(ErrorCode::OffsetNotAvailable)
         }
@@ -275,7 +276,7 @@ async fn look_up(
         false => search.await,
     };
     let found = found.map_err(code)?;
-    // Who reads only what is decided would not get there yet.
+    // A `read_committed` consumer cannot read at or beyond the last stable offset yet.
     let found = found.filter(|at| !committed_only || at.offset < offsets.last_stable);
     Ok(found.unwrap_or_else(|| match context.version {
         // Version 0 asks where the log was at that time, and its clients take a missing offset for an error.

@@ -18,10 +18,10 @@ use logd_replication::partition::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, absolute};
 
-/// From here on an answer as a whole has a code.
+/// From this version on, the response has a top-level error code.
 const SAYS_DENIED: i16 = 3;
 
-/// From here on answers have fields for the disk's size.
+/// From this version on, the response has the disk's total and usable bytes.
 const SAYS_SPACE: i16 = 4;
 
 /// Not known, or not asked for.

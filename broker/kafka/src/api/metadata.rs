@@ -1,5 +1,4 @@
-//! Metadata: brokers, topics and leaders, with the addresses advertised for the listener that was
-//! asked.
+//! Metadata: brokers, topics and leaders, with the advertised addresses for the request's listener.
 
 use super::leader_probe::probe_leaders;
 use super::leaders::LeaderLookup;
@@ -22,15 +21,15 @@ use std::time::Duration;
 /// In version 0 an empty list means all topics; later that is null.
 const NULL_MEANS_ALL: i16 = 1;
 
-/// From here on topics may be named by their ids (KIP-516). The two versions before have the field,
-/// but ignore it.
+/// From this version on, topics may be identified by ID (KIP-516). The two versions before have the
+/// field, but ignore it.
 const TOPIC_IDS_SINCE: i16 = 12;
 
-/// Creating on demand must not hold a Metadata request for long, however many topics are missing: its client waits for the
-/// leaders of others, and asks again anyway.
+/// Bounds automatic topic creation, however many topics are missing. The client is waiting for the
+/// leaders of other topics, and will ask again anyway.
 const AUTO_CREATE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// How much of that the partitions of new topics have to begin to serve.
+/// The part of that time in which the partitions of new topics may begin to serve.
 const SERVE_DEADLINE: Duration = Duration::from_secs(4);
 
 /// How long librdkafka is still told of a lost broker that has a replica of a requested topic. If one response names a
@@ -61,7 +60,7 @@ pub async fn answer(
             named_topics(&initial, &context, &request),
         ),
     };
-    // Side by side, so that the two waits do not add up.
+    // Wait concurrently, so that the two waits do not add up.
     let elections = cluster.leadership.wait_for_elections(|| requested.to_vec());
     join(
         elections,
@@ -84,7 +83,7 @@ pub async fn answer(
         let mut answered = HashSet::new();
         for wanted in request.topics.iter().flatten() {
             let named = Named::by(wanted, context.version);
-            // Once each, however often it is asked for.
+            // Describe each topic once, even if the request repeats it.
             if answered.insert(named.clone()) {
                 let allow_create = request.allow_auto_topic_creation;
                 match one(&lookup, &context, named, allow_create, is_hidden) {
@@ -126,7 +125,7 @@ pub async fn answer(
         let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         partitions.for_each(omit_offline_replicas);
     }
-    // Any broker forwards admin requests, so the one that was asked is as good a controller as any.
+    // Every broker forwards admin requests, so this broker names itself as the controller.
     let controller_id = listed_controller(&services, services.cluster.node_id(), &brokers);
     message!(MetadataResponse {
         brokers,
@@ -196,8 +195,8 @@ fn omit_offline_replicas(partition: &mut MetadataResponsePartition) {
     partition.isr_nodes.retain(is_listed);
 }
 
-/// The controller that clients are told of. They must find it among `brokers`, so a live broker
-/// stands in for a witness.
+/// The controller to report to clients. They must find it among `brokers`, so a live broker
+/// replaces a witness.
 pub fn listed_controller(
     services: &Services,
     controller: i32,
@@ -229,8 +228,8 @@ pub fn brokers(state: &ClusterState, listener: &str) -> Vec<MetadataResponseBrok
         .collect()
 }
 
-/// Leaves out brokers that seem to be away, except those that this answer names as leaders: a
-/// client must be able to reach every leader that it is told of.
+/// Omits unreachable brokers, except those that this response names as leaders: a client needs the
+/// address of every leader in the response.
 fn told_of(
     mut brokers: Vec<MetadataResponseBroker>,
     away: &BTreeSet<i32>,
@@ -244,12 +243,12 @@ fn told_of(
     brokers
 }
 
-/// What a client means by a topic of its request.
+/// How a request identifies a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Named {
     Id(Uuid),
     Name(StrBytes),
-    /// By neither name nor id, or by an id in a version that does not know ids.
+    /// It has neither a name nor an ID, or has an ID in a version that does not support IDs.
     Badly(Option<StrBytes>, Uuid),
 }
 
@@ -259,7 +258,7 @@ impl Named {
         match (&wanted.name, wanted.topic_id) {
             (Some(name), Uuid::ZERO) => Self::Name(name.clone()),
             (_, id) if version >= TOPIC_IDS_SINCE && id != Uuid::ZERO => Self::Id(id),
-            // In versions without ids an answer needs a name.
+            // In versions without IDs, the response needs a name.
             (name, id) if version < TOPIC_IDS_SINCE => {
                 Self::Badly(Some(name.clone().unwrap_or_default()), id)
             }
@@ -268,10 +267,10 @@ impl Named {
     }
 }
 
-/// What becomes of a topic of the request.
+/// The result of looking up a requested topic.
 enum Found {
     Answer(MetadataResponseTopic),
-    /// It is to be created.
+    /// The topic must be created automatically.
     Missing(StrBytes),
 }
 
@@ -319,7 +318,7 @@ fn one(
     }
 }
 
-/// Creates topics together, and describes them. Those that take too long are for the client's next request.
+/// Creates the topics together and describes them. Those that take too long get a retriable error.
 async fn create(
     services: &Services,
     context: &Context,
@@ -340,7 +339,7 @@ async fn create(
             .cluster
             .topics
             .create_topics_within(&admit, wanted, false, SERVE_DEADLINE);
-    // While nobody leads the metadata, this takes longer than any client waits.
+    // Without a controller, creation would take longer than any client waits.
     let created = tokio::time::timeout(AUTO_CREATE_DEADLINE, creating).await;
     let created = created.unwrap_or_default();
     // The creation waits only for the topics that it has created itself.
@@ -359,7 +358,7 @@ async fn create(
     let lookup = LeaderLookup::new(services);
     let answer = |name: StrBytes| {
         let code = match created.next() {
-            // Two clients may ask at once; whoever lost the race finds the winner's topic.
+            // If two clients create the topic at once, the loser gets the winner's topic.
             Some(Ok(_) | Err(CreateTopicError::Exists(_))) => match lookup.view.topic(&name) {
                 Some(topic) => return describe(&lookup, topic),
                 None => ErrorCode::LeaderNotAvailable,

@@ -1,9 +1,8 @@
 //! The Kafka API handlers, one file per family. `dispatch` declares each API, and `errors` maps errors to codes.
 //!
-//! Promise: an answer is given only for what is committed. What must keep the order of a connection's
-//! requests (appends, group requests) is queued before [`Handler::take`] returns; the rest is done in
-//! the future it returns.
-//! Not here: sockets, files, and how anything is replicated.
+//! Responses report only what is committed. Work that must keep the order of a connection's
+//! requests (appends and group events) is queued before [`Handler::handle`] returns. The rest
+//! happens in the future that it returns.
 
 mod abandoned;
 mod acls;
@@ -79,7 +78,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Who asks, and in which version.
+/// The client, connection and API version of a request.
 #[derive(Debug, Clone)]
 pub struct Context {
     pub client_id: Option<StrBytes>,
@@ -87,7 +86,7 @@ pub struct Context {
     pub peer: SocketAddr,
     /// Unique in this process.
     pub connection: u64,
-    /// The name of the listener that was asked: its advertised addresses are what the client can use.
+    /// The listener that received the request. Responses contain its advertised addresses.
     pub listener: Arc<str>,
     pub api: ApiKey,
     pub version: i16,
@@ -102,20 +101,20 @@ pub enum Answer {
     Respond(Response),
     /// With the records of each of its partitions, as slices of the log.
     ShareFetch(ShareFetchResponse, Vec<Vec<Bytes>>),
-    /// A produce that wants no answer. Nothing is read from its connection for so long.
+    /// A Produce request with `acks=0`. The connection is muted for this long.
     Nothing(Duration),
-    /// There is no way to tell the client but to close the connection.
+    /// Closing the connection is the only way to report the error.
     Close,
 }
 
-/// An answer on its way.
+/// The part of a request's handling that may overlap with later requests.
 pub type Answering = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
 /// Handles requests.
 pub trait Handler: Send + Sync + 'static {
-    /// Takes a request. This is awaited before the connection's next request is handed over, so
-    /// what it queues is in order. The future it returns may run beside later requests, if they are
-    /// of kinds that overlap.
+    /// Starts a request. The connection awaits this before it starts its next request, so whatever
+    /// it queues is in order. The returned future may run concurrently with later requests, if they
+    /// are pipelined.
     fn take(&self, context: Context, request: Request) -> impl Future<Output = Answering> + Send;
 
     /// Whether a produce quota applies to the client.
@@ -137,10 +136,10 @@ pub trait Handler: Send + Sync + 'static {
     fn connection_closed(&self, _connection: u64) {}
 }
 
-/// What a broker knows of itself from its start on.
+/// Facts about this broker that are fixed at startup.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// What it says of itself beside its settings, under Kafka's names.
+    /// Read-only entries that DescribeConfigs adds to the settings, under Kafka's names.
     pub described: Arc<[ConfigEntry]>,
     /// Its data directory.
     pub log_dir: String,
@@ -181,25 +180,26 @@ pub struct Services {
     pub pending_topics: parking_lot::Mutex<BTreeSet<String>>,
     /// Milliseconds since the epoch.
     pub now_ms: fn() -> i64,
-    /// Turns true when the broker stops. Parked requests are then answered at once.
+    /// Turns true when the broker stops. Delayed requests then complete immediately.
     pub stopping: watch::Receiver<bool>,
 }
 
-/// A response at once.
+/// An immediate response.
 fn ready(response: impl Into<Response>) -> Answering {
     Box::pin(std::future::ready(Answer::Respond(response.into())))
 }
 
 impl Services {
-    /// Resolves when the broker stops. Owns what it needs, for futures that are answers.
+    /// Resolves when the broker stops. The future borrows nothing, so a [`HandlerFuture`] can hold
+    /// it.
     fn stop(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stopping = self.stopping.clone();
         // An error means that the node is gone, which is a stop too.
         async move { drop(stopping.wait_for(|stop| *stop).await) }
     }
 
-    /// For a partition that this broker does not lead: who does, and how that broker is reached, so that
-    /// the client need not ask (KIP-951).
+    /// The leader hint for a partition that this broker does not lead (KIP-951). Adds the leader's
+    /// address to `endpoints`, so that the client needs no Metadata request.
     fn redirect(
         &self,
         context: &Context,

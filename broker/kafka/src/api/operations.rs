@@ -1,16 +1,16 @@
-//! "Authorized operations": what a client may do with a resource, as bits of Kafka's operation
-//! numbers.
+//! The `authorized_operations` fields of responses: a bit set of the operations that the client may
+//! perform on a resource.
 //!
-//! Invariant: while there are no ACLs everybody may do whatever there is to do with that kind of resource.
-//! Not here: deciding who may do what (`permission`).
+//! Without ACLs, the set contains every operation that applies to the resource type. `permission`
+//! makes the decisions.
 
 use super::{Context, Services};
 use logd_base::access::{Kind, Operation, Resource};
 
-/// Nobody asked, or the resource could not be found.
+/// The client did not request the operations, or the resource was not found.
 pub const UNKNOWN: i32 = i32::MIN;
 
-/// What there is to do with a resource of a kind that answers speak of.
+/// The operations that apply to a resource type, for the types that responses report.
 fn possible(kind: Kind) -> &'static [Operation] {
     use Operation::*;
     match kind {
@@ -38,7 +38,7 @@ fn possible(kind: Kind) -> &'static [Operation] {
     }
 }
 
-/// What the client may do with a resource, if it asked.
+/// The operations that the client may perform on a resource, if it requested them.
 pub fn told(services: &Services, context: &Context, asked: bool, resource: Resource<'_>) -> i32 {
     match asked {
         true => allowed(resource.kind, |op| services.may_see(context, op, resource)),
@@ -46,7 +46,8 @@ pub fn told(services: &Services, context: &Context, asked: bool, resource: Resou
     }
 }
 
-/// The same for the cluster, of which only those are told who may describe it.
+/// Like [`authorized`], for the cluster. The set is empty unless the client may describe the
+/// cluster.
 pub fn told_of_cluster(services: &Services, context: &Context, asked: bool) -> i32 {
     let cluster = Resource::CLUSTER;
     match asked && !services.may_see(context, Operation::Describe, cluster) {

@@ -1,4 +1,4 @@
-//! CreatePartitions: any broker takes it, as it does CreateTopics.
+//! CreatePartitions. Like CreateTopics, any broker accepts it.
 
 use super::{Context, Services, errors};
 use logd_base::access::{Kind, Operation};

@@ -1,8 +1,8 @@
-//! Whether a client may do what it asks for.
+//! Authorization checks for the handlers.
 //!
-//! Promise: a client that asks for something by name and may not have it leaves a line in the log, with what would
-//! allow it. What it only did not get to see leaves none.
-//! Not here: the decision and its auditing (`authorizer`), and what an API answers to whom it refuses.
+//! If a client is denied a resource that it named, the denial is logged with the permission that
+//! would allow it. Resources that are merely filtered from a listing are not logged. The
+//! `authorizer` decides and audits, and each handler builds its own error response.
 
 use super::{Context, Services, errors};
 use logd_base::access::{Kind, Operation, Resource};
@@ -11,15 +11,16 @@ use logd_network::authorizer::Requester;
 use logd_proto::ErrorCode;
 use std::collections::BTreeMap;
 
-/// One question about the names of a request. Each name is asked about once, however often the request has it.
+/// Checks one operation on the resources of a request. Each name is checked once, even if the
+/// request repeats it.
 pub(super) struct Question<'a> {
     services: &'a Services,
     context: &'a Context,
     operation: Operation,
     kind: Kind,
-    /// Who may do this with the cluster need not be asked about names.
+    /// An operation on the cluster that grants access to every name.
     enough: Option<Operation>,
-    /// There are no ACLs: the answer is always yes.
+    /// ACLs are off, so every check passes.
     idle: bool,
     answered: BTreeMap<String, bool>,
 }
@@ -51,7 +52,7 @@ impl Question<'_> {
     }
 
     /// # Errors
-    /// What the client is told of a name that it may not use.
+    /// The authorization error, if the client lacks the permission.
     pub fn check(&mut self, name: &str) -> Result<(), ErrorCode> {
         match self.allows(name) {
             true => Ok(()),
@@ -61,12 +62,12 @@ impl Question<'_> {
 }
 
 impl Services {
-    /// Whether ACLs are looked at, if only to log what they would refuse.
+    /// Whether ACLs are evaluated, even if only to log what they would deny.
     pub(super) fn has_acls(&self) -> bool {
         self.authorizer.mode() != Acls::Off
     }
 
-    /// For the names of a request.
+    /// Creates a check for the resource names of a request.
     pub(super) fn question<'a>(
         &'a self,
         context: &'a Context,
@@ -84,7 +85,8 @@ impl Services {
         }
     }
 
-    /// For what a request names once. Where it may have many names there is [`Services::question`].
+    /// Checks one resource. For a request that can name many, use
+    /// [`Services::authorization_check`].
     pub(super) fn may(
         &self,
         context: &Context,
@@ -94,8 +96,8 @@ impl Services {
         self.may_by_any(context, &[(operation, resource)])
     }
 
-    /// The same where one of several permissions is enough. If there is none, the last one is named in the log: put the
-    /// narrowest there.
+    /// Checks that the client has at least one of several permissions. A denial logs the last one,
+    /// so put the narrowest there.
     pub(super) fn may_by_any(
         &self,
         context: &Context,
@@ -104,7 +106,8 @@ impl Services {
         self.authorizer.authorize_any(context.requester(), enough)
     }
 
-    /// For what the client did not name, and is to be left out in silence.
+    /// Checks a resource that the client did not name. A denial is not logged: the caller omits the
+    /// resource.
     pub(super) fn may_see(
         &self,
         context: &Context,
@@ -115,7 +118,7 @@ impl Services {
         self.authorizer.permits(asker, operation, resource)
     }
 
-    /// Whether there is any topic that the client may write to: then it may have a producer id.
+    /// Whether the client may write to any topic, which entitles it to a producer ID.
     pub(super) fn may_write_anywhere(&self, context: &Context) -> bool {
         self.may_use_some(context, Operation::Write, Kind::Topic)
     }
@@ -129,12 +132,12 @@ impl Services {
         }
     }
 
-    /// Whether the client may change what decides who may do what.
+    /// Whether the client may change the settings that control access.
     pub(super) fn is_super_user(&self, context: &Context) -> bool {
         self.authorizer.is_unrestricted(&context.principal)
     }
 
-    /// Whether nothing is refused.
+    /// Whether every request is allowed, because ACLs are not enforced.
     pub(super) fn are_open(&self) -> bool {
         self.authorizer.mode() != Acls::On
     }

@@ -1,5 +1,5 @@
-//! Produce: every partition's batch is checked and queued in the request's order before the next request
-//! is looked at; the answers are awaited beside it.
+//! Produce. Each partition's batch is validated and queued in request order before the connection's
+//! next request starts. The commits are then awaited concurrently with later requests.
 
 mod check;
 mod commits;
@@ -30,18 +30,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::coop::consume_budget;
 
-/// From here on a producer's records add their partitions to its transaction (KIP-890).
+/// From this version on, producing adds the partition to the transaction (KIP-890).
 const ADDS_SINCE: i16 = 12;
 
-/// From here on topics are named by id (KIP-516).
+/// From this version on, topics are identified by ID (KIP-516).
 const BY_TOPIC_ID: i16 = 13;
 
-/// The time limit of a client that waits for the leader alone. Kafka ignores the request's limit
-/// there.
+/// The timeout unless `acks=all`. Kafka ignores the request's timeout in that case.
 const LEADER_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Kafka's leader writes its own copy before it looks at a client's time limit. Here that write
-/// takes a sync, so shorter limits are raised to this.
+/// Kafka's leader writes its own copy before it applies the client's timeout. In logd that write
+/// needs a flush, so shorter timeouts are raised to this.
 const DEADLINE_MIN: Duration = Duration::from_secs(1);
 
 /// With tokio's budget of 128, a connection yields after about 2,000 batches.
@@ -144,7 +143,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
         let failed = errors.inspect(|p| metrics::error_answered(p.error)).count() > 0;
         match (acks, failed) {
             (ACKS_NONE, false) => Answer::Nothing(services.produced(&context)),
-            // The client reads no answers: only the end of its connection tells it.
+            // The client reads no responses, so only a closed connection tells it of the error.
             (ACKS_NONE, true) => Answer::Close,
             _ => Answer::Respond(response(&services, &context, topics).into()),
         }
@@ -375,7 +374,8 @@ fn of_transaction<'a>(
     Ok(Some((id, producer)))
 }
 
-/// How the first batch of a transaction in a partition is let in. Older clients have added the partition before (KIP-890).
+/// Builds the verifier for a transaction's first batch in a partition. Older clients have added the
+/// partition explicitly (KIP-890).
 fn in_transaction(
     services: &Services,
     partition: &Partition,

@@ -28,7 +28,7 @@ pub async fn answer(
             Err(code) => failed(code),
         };
     }
-    // Clients are idempotent unless they are told otherwise: who may write must not need more for it.
+    // Clients are idempotent by default, so the permission to write must be sufficient.
     if !services.may_write_anywhere(&context)
         && !services.may(&context, Operation::IdempotentWrite, Resource::CLUSTER)
     {

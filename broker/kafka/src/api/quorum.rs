@@ -14,10 +14,11 @@ use std::sync::Arc;
 /// KRaft's name for its metadata log, whose partition is 0.
 const METADATA: &str = "__cluster_metadata";
 
-/// Not known: the leader sends entries, followers do not fetch them.
+/// Fetch times are unknown, because the leader pushes entries and followers do not fetch them.
 const UNKNOWN_TIME: i64 = -1;
 
-/// From here on answers have error messages, directory ids and the members' addresses (KIP-853).
+/// From this version on, responses have error messages, directory IDs and the members' addresses
+/// (KIP-853).
 const SAYS_MORE: i16 = 2;
 
 pub async fn describe(
@@ -110,7 +111,7 @@ fn node(view: &ClusterState, id: i32) -> Option<Node> {
     let broker = view.brokers.get(&id)?;
     let listeners = broker.listeners.iter().map(|(name, (host, port))| {
         message!(Listener {
-            // Kafka's tools take no other names for the endpoints of a quorum's members.
+            // Kafka's tools accept only upper-case names for the endpoints of a quorum's members.
             name: name.to_ascii_uppercase().into(),
             host: StrBytes::from(host.as_str()),
             port: *port,

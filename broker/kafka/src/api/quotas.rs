@@ -1,7 +1,7 @@
 //! DescribeClientQuotas and AlterClientQuotas.
 //!
-//! Invariant: only limits that [`change`] has checked are stored. Removing a quota that cannot exist succeeds.
-//! Not here: enforcing quotas ([`super::throttle`], [`super::request_time`]).
+//! Only limits that [`change`] has validated are stored. Removing a quota that cannot exist
+//! succeeds. [`super::throttle`] and [`super::request_time`] enforce the quotas.
 
 use super::{Context, Services, errors};
 use logd_base::access::{
@@ -80,7 +80,7 @@ pub fn describe(
     })
 }
 
-/// An entity's kinds and names; no name stands for all.
+/// An entity's types and names. A missing name means the default entity.
 fn parts(entity: &Entity) -> impl Iterator<Item = (StrBytes, Option<StrBytes>)> {
     let all = [
         (USER, &entity.user),
@@ -103,10 +103,10 @@ enum EntityType {
     Ip,
 }
 
-/// What one component of a question finds.
+/// One component of a DescribeClientQuotas filter.
 struct Filter {
     entity_type: EntityType,
-    /// Absent: whoever has a quota of this kind.
+    /// `None` matches every entity of this type.
     who: Option<Who>,
 }
 
@@ -160,7 +160,7 @@ fn unknown_entity(kind: &str) -> String {
     format!("{kind:?} has no quotas; {USER}, {CLIENT} and {IP} have")
 }
 
-/// The good entries are changed together, whatever the others are.
+/// Applies the valid entries together, even if others in the request are invalid.
 pub async fn alter(
     services: Arc<Services>,
     context: Context,
@@ -212,7 +212,7 @@ pub async fn alter(
     })
 }
 
-/// A change, for the audit log.
+/// Describes a change for the audit log.
 fn told(change: &QuotaChange) -> String {
     let whose = parts(&change.entity).map(|(kind, name)| match name {
         Some(name) => format!("{kind} {:?}", name.as_str()),

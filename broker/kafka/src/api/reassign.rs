@@ -1,6 +1,6 @@
 //! AlterPartitionReassignments and ListPartitionReassignments (KIP-455).
 //!
-//! Any broker takes them: a move is a command of the metadata, and so is its cancellation.
+//! Any broker accepts them, because a reassignment and its cancellation are metadata commands.
 
 use super::{Context, Services, errors};
 use logd_base::access::{Operation, Resource};
@@ -20,7 +20,7 @@ use logd_proto::{ErrorCode, StrBytes, Uuid, message};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The request says from here on whether the number of replicas may change.
+/// From this version on, the request says whether the replication factor may change.
 const SAYS_WIDTH: i16 = 1;
 
 type Results = BTreeMap<(Uuid, i32), Result<(), MoveError>>;

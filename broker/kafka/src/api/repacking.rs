@@ -1,17 +1,13 @@
-//! Turns to check and recompress batches: each may be large when decompressed, and clients decide
-//! how many come at once.
+//! Runs the validation and recompression of large batches on the blocking pool, with bounded
+//! concurrency. Clients control how many batches arrive, and each may be large when decompressed.
 //!
-//! Promise: no more batches are worked on at a time than there are turns, and never in a
-//! connection's own task. Work that takes seconds has turns of its own, so that work that takes
-//! milliseconds never waits for it.
-//! Invariant: the work in a turn only computes, and can ask whether anybody still waits for its
-//! result.
-//! Not here: what is done with a batch.
+//! Long jobs have their own permits, so a job of milliseconds never waits behind one of seconds. A
+//! job only computes, and can check whether its result is still awaited.
 
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// How long work takes.
+/// How long a job is expected to take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Turn {
     /// Some milliseconds.
@@ -31,7 +27,7 @@ pub struct Repacking {
 pub struct Stopped;
 
 impl Repacking {
-    /// For so many processors: long work gets half of them at most.
+    /// Short jobs may use all processors, and long jobs half of them.
     pub fn new(processors: usize) -> Self {
         let turns = |count: usize| Arc::new(Semaphore::new(count.max(1)));
         Self {
@@ -40,8 +36,8 @@ impl Repacking {
         }
     }
 
-    /// Runs `work` when it is its turn, outside of the connections' tasks. It may ask whether it is
-    /// still wanted.
+    /// Runs `work` on the blocking pool once a permit is free. Its argument tells it whether the
+    /// result is still awaited.
     ///
     /// # Errors
     /// If the runtime ends first.
@@ -80,7 +76,7 @@ mod tests {
     const CALLERS: usize = 10;
     const PATIENCE: Duration = Duration::from_secs(20);
 
-    /// How many work now, and the most that worked at once.
+    /// The number of running jobs, and its peak.
     #[derive(Debug, Default)]
     struct Workers {
         now: AtomicUsize,
@@ -123,7 +119,7 @@ mod tests {
         assert!(given_up.is_err(), "it works until it is told to end");
         let all = join_all((0..CALLERS).map(work));
         let ending = async {
-            // Nobody waits for the first one any more, but it keeps its turn.
+            // The first job was abandoned, but it keeps its permit.
             workers.are(TURNS).await;
             for _ in 0..=CALLERS {
                 end.send(()).expect("somebody works");

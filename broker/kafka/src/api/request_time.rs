@@ -1,7 +1,7 @@
 //! The quota `request_percentage`: measures the time that a request spends on a thread, and throttles its client.
 //!
-//! Promise: for a client without this quota no clock is read. Time in which a request waits is not counted.
-//! Not here: work that other tasks do for a request, such as replication and the coordinators.
+//! No clock is read for a client without this quota. Waiting is not counted, nor is the work that
+//! other tasks do for a request, such as replication and the coordinators.
 
 use super::throttle::{names, refuses_mutations, told};
 use super::{Context, Services};

@@ -1,8 +1,8 @@
-//! Holds clients to their quotas on bytes, partition mutations and connections.
+//! Enforces the quotas on bytes, partition mutations and connections.
 //!
-//! Promise: a client is answered at once and told how long to wait, and for that time nothing is read from its connection
-//! (KIP-219). What it sent is stored; what it asked for comes with a later answer.
-//! Not here: measuring request time ([`super::request_time`]).
+//! A throttled client gets an immediate response with the throttle time, and its connection is
+//! muted for that time (KIP-219). Produced records are stored anyway, while fetched records are
+//! withheld until a later response. [`super::request_time`] has the quota on request time.
 
 use super::{Context, Services};
 use logd_base::access::{
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// How many seconds' worth one fetch may bring, unless its first batch is larger.
+/// One fetch may return this many seconds of the client's quota, unless its first batch is larger.
 const SECONDS_AT_ONCE: f64 = 10.0;
 
 /// Whether this version of a request is refused with THROTTLING_QUOTA_EXCEEDED when its client has used up its
@@ -84,14 +84,14 @@ impl Services {
             .is_some()
     }
 
-    /// Counts what a client has produced. Returns how long it has to wait.
+    /// Charges a Produce request to the client's quota, and returns the throttle time.
     pub(super) fn produced(&self, context: &Context) -> Duration {
         let quotas = &self.cluster.view().quotas;
         self.throttles
             .charge(quotas, names(context), PRODUCED, context.request_bytes)
     }
 
-    /// How much a fetch of this client may bring.
+    /// The most bytes that one fetch of this client may return.
     pub(super) fn fetch_bytes_max(&self, context: &Context) -> usize {
         let view = self.cluster.view();
         let (user, client) = names(context);
@@ -99,7 +99,8 @@ impl Services {
         limit.map_or(usize::MAX, |(limit, _)| at_once(limit))
     }
 
-    /// Counts what a client is about to be sent. If that would be too much, it is not counted, and the client has to wait.
+    /// Charges a Fetch response to the client's quota. If it exceeds the quota, charges nothing and
+    /// returns the throttle time.
     pub(super) fn fetched(&self, context: &Context, bytes: usize) -> Duration {
         let view = self.cluster.view();
         let (user, client) = names(context);
@@ -125,7 +126,8 @@ impl Services {
         }
     }
 
-    /// Counts a connection from an address. If that is one too many, it is not counted, and the wait is not zero.
+    /// Charges a connection to its address's quota. If it exceeds the quota, charges nothing and
+    /// returns the wait.
     pub(super) fn connected(&self, ip: IpAddr) -> Duration {
         let Some((limit, sharers)) = self.cluster.view().quotas.connection_rate(ip) else {
             return Duration::ZERO;
@@ -137,16 +139,16 @@ impl Services {
     }
 }
 
-/// The most bytes that one fetch may bring.
+/// The most bytes that one fetch may return.
 fn at_once(limit: f64) -> usize {
     (limit * SECONDS_AT_ONCE) as usize
 }
 
-/// Counts bytes unless it is too early for them; then says how long to wait.
+/// Charges the bytes if the quota permits them now. Otherwise returns the wait.
 fn send(meter: &mut Meter, bytes: usize, limit: f64, now: Instant) -> Duration {
     if bytes > at_once(limit) {
-        // A single batch, for which it would always be too early: it is sent as soon as no wait is left, and waited for
-        // afterwards.
+        // A single batch of this size would never fit the quota. Send it once the client has no
+        // debt, and throttle afterwards.
         let wait = meter.add(0.0, limit, now);
         if wait.is_zero() {
             meter.add(bytes as f64, limit, now);
@@ -165,7 +167,7 @@ fn add_if_free(meter: &mut Meter, amount: f64, limit: f64, now: Instant) -> Dura
     wait
 }
 
-/// A wait as answers have it.
+/// Converts a wait to a response's `throttle_time_ms`.
 pub(super) fn told(wait: Duration) -> i32 {
     i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
 }

@@ -20,10 +20,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Partitions in one answer, whatever is asked for; as Kafka's `max.request.partition.size.limit`.
+/// The most partitions in one response, like Kafka's `max.request.partition.size.limit`.
 const PARTITIONS_MAX: usize = 2_000;
 
-/// A topic of the page: its name, how many partitions it has, which of them are shown.
+/// A topic and the range of its partitions that is on the page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Shown<T> {
     topic: T,
@@ -37,8 +37,8 @@ struct Next<T> {
     partition: usize,
 }
 
-/// Takes topics in order until the page is full. A topic without partitions, or one that does not
-/// exist, takes no room, but a full page does not show it.
+/// Takes topics in order until the page is full. A topic that has no partitions or does not exist
+/// uses no capacity, but is not added to a full page.
 fn page<T: Clone>(
     topics: impl Iterator<Item = (T, usize)>,
     first_partition: usize,
@@ -96,7 +96,7 @@ fn describe_page(
     };
     let denied = names.iter().filter(|name| !may(name)).cloned();
     let denied: BTreeSet<StrBytes> = denied.collect_btree();
-    // Who names a topic is told that it is not allowed; who asks for all does not see it.
+    // A topic that the client named gets an authorization error. A listing of all topics omits it.
     names.retain(|name| !wants_all || !denied.contains(name));
     let known = |name: &StrBytes| view.topic(name).filter(|_| !denied.contains(name));
     let sized = names.iter().map(|name| {

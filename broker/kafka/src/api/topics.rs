@@ -21,7 +21,7 @@ use std::time::Duration;
 /// "Use the broker's default", for a number of partitions or a replication factor.
 const DEFAULT: i32 = -1;
 
-/// DeleteTopics names topics by id or name from here on.
+/// From this version on, DeleteTopics identifies topics by ID or by name.
 const BY_STATE: i16 = 6;
 
 /// The first version of DeleteTopics whose clients know TOPIC_DELETION_DISABLED.
@@ -136,7 +136,7 @@ fn told_all(
     })
 }
 
-/// For who may create a topic, but not see its configuration.
+/// The result for a client that may create the topic but not describe its configuration.
 fn told_little(name: StrBytes, created: &CreatedTopic) -> CreatableTopicResult {
     message!(CreatableTopicResult {
         name,
@@ -240,7 +240,7 @@ async fn delete_one(
     })
 }
 
-/// Whoever may not see a topic does not learn here whether it exists.
+/// A client that may not describe a topic does not learn whether it exists.
 fn find_deletable(
     services: &Services,
     context: &Context,

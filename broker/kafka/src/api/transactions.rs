@@ -1,7 +1,6 @@
-//! Transactions in Kafka's words.
+//! The Kafka APIs of transactions.
 //!
-//! Promise: nothing here is served before every broker's build understands transactions.
-//! Not here: any rule about them (`logd_transactions`), and records of transactions (`produce`).
+//! `logd_transactions` has the transaction logic, and `produce` handles transactional records.
 
 mod markers;
 mod offsets;
@@ -23,10 +22,10 @@ use logd_proto::{ErrorCode, message};
 use logd_transactions::{EndTransaction, InitProducer, TxnError};
 use std::sync::Arc;
 
-/// From here on a client says who it is already (KIP-360).
+/// From this version on, InitProducerId carries the producer's current ID and epoch (KIP-360).
 const SAYS_WHO_SINCE: i16 = 3;
 
-/// From here on the answer to an end has a new epoch (KIP-890).
+/// From this version on, the EndTxn response has a new epoch (KIP-890).
 const NEW_EPOCHS_SINCE: i16 = 5;
 
 /// Whether a client may use a transactional id.
@@ -40,7 +39,7 @@ fn allowed(services: &Services, context: &Context, id: &str) -> Result<(), Error
     }
 }
 
-/// The one table from a coordinator's refusals to Kafka's codes.
+/// Maps the coordinator's errors to Kafka's codes.
 fn code(refusal: TxnError, context: &Context) -> ErrorCode {
     match refusal {
         TxnError::ProducerIdMismatch => ErrorCode::InvalidProducerIdMapping,
@@ -58,7 +57,7 @@ fn code(refusal: TxnError, context: &Context) -> ErrorCode {
     }
 }
 
-/// Whether a client of this version knows that it may have been replaced.
+/// Whether clients of this version know PRODUCER_FENCED.
 fn knows_fenced(context: &Context) -> bool {
     let since = match context.api {
         ApiKey::InitProducerId => 4,
@@ -68,7 +67,7 @@ fn knows_fenced(context: &Context) -> bool {
     context.version >= since
 }
 
-/// A transactional producer begins.
+/// Handles InitProducerId for a transactional producer.
 pub(super) async fn begin(
     services: &Services,
     context: &Context,

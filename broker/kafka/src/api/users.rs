@@ -1,8 +1,8 @@
 //! DescribeUserScramCredentials and AlterUserScramCredentials: who can log in with a password.
 //!
-//! Invariant: a request to alter brings salted passwords, and each is as good as the password itself. Neither the request
-//! nor a part of it is ever logged. Keys that cannot log in are made of it here, before anything is proposed.
-//! Not here: logins, and where users are kept (`cluster`).
+//! An alter request contains salted passwords, which are as sensitive as the passwords. No part of
+//! it is ever logged. The handler derives the stored keys, which cannot be used to log in, before
+//! it proposes anything. `cluster` stores the users.
 
 use super::{Context, Services, errors};
 use logd_base::access::{
@@ -25,10 +25,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-/// The code, and a sentence for the user.
+/// An error code with its message.
 type Refused = (ErrorCode, String);
 
-/// A request that names nobody asks for all.
+/// A request without names describes all users.
 pub fn describe(
     services: &Services,
     context: &Context,
@@ -95,7 +95,7 @@ fn described(name: &str, keys: &[(Mechanism, u32)]) -> DescribeUserScramCredenti
     })
 }
 
-/// The good changes are made together, whatever the others are.
+/// Applies the valid changes together, even if others in the request are invalid.
 pub async fn alter(
     services: Arc<Services>,
     context: Context,
@@ -139,7 +139,8 @@ pub async fn alter(
     })
 }
 
-/// Who could set a super user's password could do everything.
+/// Only a super user may change a super user's password, because that password grants every
+/// permission.
 fn guarded(services: &Services, context: &Context, mut asked: Changes) -> Changes {
     let now = services.settings.snapshot();
     let super_users = &now.config.auth.policy.super_users;
@@ -155,7 +156,7 @@ fn guarded(services: &Services, context: &Context, mut asked: Changes) -> Change
     asked
 }
 
-/// What is to be done with each user, or why it cannot be.
+/// The change for each user, or why it is rejected.
 type Changes = BTreeMap<StrBytes, Result<UserChange, Refused>>;
 
 fn denied(request: &AlterUserScramCredentialsRequest) -> Changes {

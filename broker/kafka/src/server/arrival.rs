@@ -1,5 +1,5 @@
-//! What a Kafka listener does with a new connection before TLS: it finds the client's address, and applies the limits
-//! and quotas on connections to it.
+//! The checks of a new connection before TLS: finds the client's address, and applies the
+//! connection limits and quotas.
 
 use super::proxy::{self, ProxyError};
 use crate::api::Handler;
@@ -37,7 +37,8 @@ impl ArrivalChecks {
         self.config.is_proxy(peer)
     }
 
-    /// Counts a connection against the listener's rate and the broker's. Returns how long to accept no other.
+    /// Counts a connection against the accept rates of the listener and the broker. Returns how
+    /// long to pause accepting.
     pub fn pause(&self) -> Duration {
         let now = Instant::now();
         let pause = self
@@ -50,8 +51,8 @@ impl ArrivalChecks {
         pause
     }
 
-    /// The client's address and, behind a proxy, its place among that address's connections. `None` if the connection
-    /// must be closed; the reason is then logged and counted.
+    /// Returns the client's address and, behind a proxy, its permit for that address's connection
+    /// limit. `None` if the connection must be closed; the reason is then logged and counted.
     pub async fn admit(
         &self,
         socket: &mut TcpStream,

@@ -1,10 +1,13 @@
-//! One connection: reads frames, hands requests over in order, writes the answers in order.
+//! One client connection: reads frames, dispatches the requests in order, and writes the responses
+//! in order.
 //!
-//! Everything happens on the connection's own task, so that an answer needs no hop to be written.
-//! Bounds: requests in flight; bytes of large frames while they arrive and are worked on (by the
-//! broker's budget; small frames are bounded by their number); bytes waiting to be written (no more
-//! requests are read until they are written; `unread` bounds those of all connections); and time:
-//! idle, mid-frame, and with unread answers. What comes before a client is let in is for its [`Authenticator`].
+//! Everything runs on the connection's own task, so writing a response needs no task switch. The
+//! [`Authenticator`] handles requests until the client has logged in. These resources are bounded:
+//! - The number of requests in flight, which also bounds the memory of small frames.
+//! - The bytes of large frames while they arrive and are handled, by the broker's memory budget.
+//! - The bytes that wait to be written. Reading pauses at the limit, and `limits.unread_bytes`
+//!   bounds the total of all connections.
+//! - The time spent idle, in the middle of a frame, or with unread responses.
 
 use super::outbox::Outbox;
 use super::pipeline::{Depth, Pipeline, kind};
@@ -39,14 +42,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, timeout};
 use tracing::{debug, warn};
 
-/// Answers that may wait to be written before no more requests are read.
+/// Reading pauses while more response bytes than this wait to be written.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
 /// A connection lets other tasks run after so many bytes of requests and responses. tokio's budget counts only operations.
 const BYTES_PER_TURN: usize = 256 << 10;
 
-/// When a connection ends, how long its client may read nothing, and then how long it may take to
-/// close.
+/// When a connection closes, the time allowed for each write, and then for the client to close its
+/// side.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What to do about a client that speaks TLS to a listener that has none.
@@ -107,7 +110,7 @@ impl CloseReason {
         }
     }
 
-    /// What metrics call it, where the broker ended the connection and nothing else tells why.
+    /// The metric label, if the broker closed the connection and no other metric records why.
     fn label(&self) -> Option<&'static str> {
         Some(match self {
             Self::Timeout(TimeoutKind::Idle) => "idle",
@@ -576,7 +579,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         let more = std::iter::from_fn(|| self.in_flight.next().now_or_never().flatten());
         for response in std::iter::once(first).chain(more) {
             if response.is_err() {
-                // The responses before it, as far as the socket takes them.
+                // Write the earlier responses, as far as the socket accepts them without blocking.
                 drop(self.outbox.write(&mut self.writer).now_or_never());
             }
             let response = response?;

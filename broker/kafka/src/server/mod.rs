@@ -1,9 +1,8 @@
-//! Sockets: frames in, requests to a [`crate::api::Handler`], responses out in the order of the requests.
+//! Client connections: reads frames, passes requests to a [`crate::api::Handler`], and writes the
+//! responses in request order.
 //!
-//! Promise: a length from a peer costs nothing before its bytes arrive; one connection's requests
-//! are handed over in order and answered in order; a peer that neither sends nor reads is let go,
-//! and sooner if its unread answers take room that others need.
-//! Not here: topics, and what a request means.
+//! A frame's declared length reserves nothing before its bytes arrive. A client that neither sends
+//! nor reads is disconnected, and sooner if its unread responses hold memory that others need.
 
 mod arrival;
 mod connection;

@@ -10,7 +10,6 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 /// Slices handed to one vectored write: the kernel takes 1,024 at most.
 const SLICES_PER_WRITE: usize = 1_024;
 
-/// Answers on their way to the client.
 #[derive(Default)]
 pub(super) struct Outbox {
     chunks: VecDeque<Bytes>,
@@ -59,7 +58,7 @@ impl Outbox {
             written -= front.len();
             self.chunks.pop_front();
         }
-        // Nearly always there is room in the socket, and this is the end of it.
+        // The socket nearly always has space, so this flush completes immediately.
         self.unflushed = match self.chunks.is_empty() {
             true => socket.flush().now_or_never().transpose()?.is_none(),
             false => true,

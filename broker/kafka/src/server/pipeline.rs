@@ -1,12 +1,12 @@
-//! Which requests of a connection are worked on at the same time, and how many.
+//! Decides which requests of a connection run concurrently, and how many.
 //!
-//! Promise: a request that shows or changes what others of the connection change runs alone. It
-//! begins when all before it are done, and later ones begin when it is done. So a client may send
-//! "create" after "delete", or ask for an offset after its commit, without waiting for the answer.
-//! Kafka works on one request of a connection at a time. Here some overlap: produces, which queue
-//! in order by themselves, fetches, and requests that keep a member in its group. So a fetch that
-//! waits for records does not hold up a produce.
-//! Not here: the order of the answers.
+//! Kafka handles one request of a connection at a time. logd overlaps Produce requests, which queue
+//! their batches in order, Fetch requests, and the requests that keep a member in its group. So a
+//! fetch that waits for records does not delay a produce.
+//!
+//! Every other request runs alone: it starts when all earlier ones are done, and later ones wait
+//! for it. So a client may send a creation after a deletion, or fetch an offset after committing
+//! it, without waiting for the response.
 
 use crate::api::is_pipelined;
 use bytes::Bytes;

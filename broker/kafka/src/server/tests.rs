@@ -1,4 +1,4 @@
-//! Connections over an in-memory pipe, with a handler that answers when it is told to.
+//! Tests of connections over an in-memory pipe, with a handler whose responses the test releases.
 
 use super::connection::Connection;
 use crate::api::{Answer, Answering, Context, Handler};
@@ -24,7 +24,7 @@ use tokio::sync::{oneshot, watch};
 /// How many bytes fit between a client and its connection.
 const PIPE_BYTES: usize = 64 * 1024;
 
-/// Holds each answer until the test releases it by the number in the request.
+/// Holds each response until the test releases it by the number in the request.
 #[derive(Default)]
 struct ManualHandler {
     taken: Mutex<Vec<i32>>,
@@ -171,7 +171,7 @@ impl Client {
             .expect("the connection lives");
     }
 
-    /// The correlation id of the next answer.
+    /// The correlation ID of the next response.
     async fn answered(&mut self) -> i32 {
         let size = self.pipe.read_u32().await.expect("an answer");
         let mut frame = vec![0; size as usize];
@@ -327,7 +327,7 @@ async fn trap_02_an_unknown_api_or_version_ends_the_connection() {
 #[tokio::test]
 async fn trap_01_an_unknown_version_of_api_versions_is_answered_in_version_0() {
     let mut client = connect(bounds());
-    // The body of a version nobody knows is not looked at.
+    // The body of an unknown version is not parsed.
     client
         .pipe
         .write_all(&[
@@ -397,7 +397,7 @@ async fn frames_that_are_half_here_do_not_wait_for_each_other() {
         .expect("all are answered");
 }
 
-/// A heartbeat whose frame has so many bytes after its size: those behind a request are ignored.
+/// A heartbeat whose frame is padded to `bytes` after its size. The broker ignores the padding.
 fn padded(id: i32, bytes: usize) -> Vec<u8> {
     let request = message!(HeartbeatRequest { generation_id: id });
     let heartbeat = encode_request(&request, 0, id, None).expect("it encodes");
@@ -412,7 +412,8 @@ fn padded(id: i32, bytes: usize) -> Vec<u8> {
 async fn a_request_is_counted_by_its_size_however_it_arrives() {
     let limits = SharedLimits::new(10, 10, 8 << 20);
     let mut client = connect_within(bounds(), limits.clone());
-    // One that is nearly whole when its size is read, and one that comes in the wake of a larger one.
+    // The first request is nearly complete when its size is read, and the last follows a larger
+    // one.
     for (id, bytes, held) in [
         (1, 20_000, 20_000),
         (2, 900_000, 920_000),
@@ -436,7 +437,7 @@ async fn a_request_is_counted_by_its_size_however_it_arrives() {
 
 #[tokio::test(start_paused = true)]
 async fn small_requests_are_bounded_by_how_many_may_be_in_flight() {
-    // No room for anything that is counted.
+    // The memory budget is zero.
     let limits = SharedLimits::new(10, 10, 0);
     let mut client = connect_within(bounds(), limits);
     let frames: Vec<u8> = (1..=20).flat_map(|id| padded(id, FREE_BYTES)).collect();
@@ -455,7 +456,7 @@ async fn small_requests_are_bounded_by_how_many_may_be_in_flight() {
     assert!((taken..=bound).contains(&written), "{written} of {bound}");
 }
 
-/// Bytes of a long answer.
+/// The size of a large response.
 const LONG: usize = 300_000;
 
 fn long_answer() -> Answer {
@@ -470,7 +471,7 @@ fn long_answer() -> Answer {
     Answer::Respond(message!(DeleteTopicsResponse { responses }).into())
 }
 
-/// A client whose long answer lies ready.
+/// A client that has a large response waiting.
 async fn with_a_long_answer(bounds: ConnectionLimits, limits: &SharedLimits) -> Client {
     let mut client = connect_within(bounds, limits.clone());
     client.send_deletion(1).await;
@@ -485,7 +486,7 @@ async fn a_client_may_let_its_answers_lie_for_as_long_as_it_may_be_silent() {
     let bounds = bounds();
     let mut expired = with_a_long_answer(bounds, &limits).await;
     let never = with_a_long_answer(bounds, &limits).await;
-    // Well beyond what a frame half way is given.
+    // This is well beyond the timeout of a partial frame.
     tokio::time::sleep(bounds.timeouts.idle - Duration::from_secs(1)).await;
     assert!(!expired.served.is_finished() && !never.served.is_finished());
     assert_eq!(expired.answered().await, 1, "all of it is there");
@@ -521,7 +522,7 @@ async fn secure_trap_23_a_client_that_waits_for_its_quota_has_time_to_go_on() {
         .handler
         .release_with(1, Answer::Respond(Response::Produce(throttled)));
     assert_eq!(client.answered().await, 1);
-    // Some clients send on at once, others when they may.
+    // Some clients continue sending immediately, and others wait for the throttle time.
     tokio::time::sleep(Duration::from_secs(25)).await;
     client.write(rest).await;
     client.handler.has_taken(2).await;

@@ -22,7 +22,7 @@ pub struct HttpListener {
 
 impl HttpListener {
     /// # Errors
-    /// If the address is taken or not ours.
+    /// If the address is in use or not local.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
         let address = socket.local_addr()?;
@@ -109,7 +109,7 @@ async fn accept(
             encrypted: matches!(stream, Stream::Tls(_)),
             certificate: stream.certificate().map(|der| Arc::from(&der[..])),
         };
-        // First, so that a client that is refused closes nobody else's connection.
+        // This comes first, so that a refused client cannot evict another connection.
         let Some(handler) = site.clone().connect(client) else {
             continue;
         };

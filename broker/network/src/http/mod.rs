@@ -1,8 +1,7 @@
 //! The HTTP/1.1 server of the admin port and the S3 endpoint: TLS, limits, deadlines and shutdown.
 //!
-//! Promise: idle connections never keep a client out, nor cause a request in progress to be cut off. Every wait for a client
-//! has a deadline.
-//! Not here: what requests mean, and who may send them.
+//! Idle connections never keep a client out, nor cause a request in progress to be cut off. Every
+//! wait for a client has a deadline. Each [`Site`] interprets and authorizes its own requests.
 
 mod connection;
 mod listener;

@@ -1,4 +1,4 @@
-//! The place on the admin port for a site that starts later than the port: the console.
+//! Lets a site that starts after the admin port, such as the console, be served on that port.
 
 use crate::http::Client;
 use axum::extract::Request;
@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use std::sync::{Arc, OnceLock};
 
 pub trait MountedSite: Send + Sync + 'static {
-    /// Asked for requests that match none of the port's own routes.
+    /// Whether the site handles a request that matches none of the port's own routes.
     fn owns(&self, path: &str, headers: &HeaderMap) -> bool;
 
     /// The port's connection limit while the site is mounted.

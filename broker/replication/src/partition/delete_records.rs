@@ -1,15 +1,14 @@
-//! Deleting records: a client says where the log is to begin.
+//! Advances the log start offset at a client's request.
 //!
-//! Promise: the answer comes when a majority has the new start: no leader will ever serve records
-//! below it.
-//! The files go with the next round of retention, whole segments at a time.
+//! The call returns when a majority has the new start offset, so no leader will ever serve records
+//! below it. The next round of retention deletes the segments.
 
 use super::LeaderWait;
 use super::Partition;
 use crate::raft::ProposeError;
 use tracing::debug;
 
-/// "Everything that is committed."
+/// Kafka's offset for "up to the high watermark".
 const HIGH_WATERMARK: i64 = -1;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -183,7 +183,7 @@ impl LeaderLease {
     ) -> Option<u64> {
         let (raft, me) = (&self.replica.raft, self.replica.id);
         let term = raft.role.serving_term()?;
-        // In this order: a lease that is renewed after it had expired is counted before it shows.
+        // The order matters: the counter rises before a lease that had expired becomes valid again.
         let is_confirmed = raft.is_alone()
             || (raft.has_majority(|voter| voter == me || is_granted(voter))
                 && raft.role.is_confirmed(term, expirations()));

@@ -132,7 +132,8 @@ pub struct PartitionSpec {
     pub initial_voters: BTreeSet<DiskId>,
     /// Whether this replica bootstraps the group.
     pub bootstraps: bool,
-    /// The replica votes once it holds this index again: it acknowledged it before it was damaged. 0 for none.
+    /// The index that the replica had acknowledged before it was damaged, or 0. It votes once it
+    /// holds that entry again.
     pub floor: u64,
     /// How often the partition was recovered by force.
     pub generation: u32,
@@ -140,14 +141,14 @@ pub struct PartitionSpec {
     pub begins: u64,
     /// The leader epochs of this topic are above this one.
     pub epochs_after: i32,
-    /// The broker's own records, which a full disk must still take.
+    /// The partition holds the broker's own records, which a full disk must still accept.
     pub internal: bool,
     pub leases: Arc<dyn PeerLeases>,
     pub timers: Timers,
     pub links: Links,
     pub on_role: OnRole,
     pub config: Arc<TopicConfig>,
-    /// How long a silent producer is remembered, now.
+    /// Returns the current time after which an idle producer is forgotten.
     pub producer_expiration_ms: Expiration,
     pub tracked_producer_ids: TrackedProducerIds,
     pub clock: Clock,
@@ -393,8 +394,8 @@ impl Partition {
         self.replica.leadership()
     }
 
-    /// What this replica can say about the group's leadership. One whose standby is loading reports
-    /// itself as fresh, so that a failover prefers any other replica with an equally long log.
+    /// This replica's state for an election. One whose standby is loading reports itself as fresh,
+    /// so that a failover prefers any other replica with an equally long log.
     pub fn outlook(&self) -> Outlook {
         let mut outlook = self.raft().outlook();
         outlook.fresh |= self.standby_state() == StandbyState::Loading;
@@ -562,7 +563,8 @@ impl Partition {
 fn stamp_batch(batch: &Bytes, base_offset: i64, epoch: i32) -> (Bytes, Bytes) {
     match patched_header(batch, base_offset, epoch) {
         Some(head) => (Bytes::from_owner(head), batch.slice(HEADER_BYTES..)),
-        // Shorter than a header: validation lets none through, and applying it will stop the group.
+        // The batch is shorter than a header. Validation rejects those, and applying one stops the
+        // group.
         None => (Bytes::new(), batch.clone()),
     }
 }

@@ -33,7 +33,7 @@ struct TestProducer {
     transaction: u64,
 }
 
-/// `None` answers a marker.
+/// `None` is the response to a marker.
 type Response = Result<Option<Appended>, AppendError>;
 
 /// Producer id, epoch and sequence.

@@ -15,8 +15,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Looking at one partition takes two to four microseconds, most of it waiting for memory. With
-/// this pause for each, a loop over all of them takes a 500th of a core.
+/// Visiting one partition takes two to four microseconds, mostly in cache misses. With this pause
+/// for each, a loop over all of them uses a 500th of a core.
 const PAUSE_PER_PARTITION: Duration = Duration::from_millis(2);
 
 /// The replicas of one topic at one moment, by partition number. Cheap to clone.
@@ -31,7 +31,7 @@ impl TopicReplicas {
 
 #[derive(Debug, Default)]
 struct ReplicaTable {
-    /// In order, so that whoever goes through all does so in the same order every time.
+    /// Ordered, so that iteration is deterministic.
     by_topic: BTreeMap<Uuid, TopicReplicas>,
     len: usize,
 }
@@ -116,7 +116,7 @@ impl Registry {
         self.replicas.read().len
     }
 
-    /// How long to wait before all partitions are looked at again: `least`, or longer if there are many.
+    /// The pause between two scans of all partitions: `least`, or longer if there are many.
     pub fn pause(&self, least: Duration) -> Duration {
         pause(self.len(), least)
     }
@@ -149,7 +149,7 @@ impl Registry {
         self.failed.read().len()
     }
 
-    /// Partitions that belong here but cannot serve until somebody repairs them, and why.
+    /// The partitions that belong here but cannot serve until they are repaired, with the reasons.
     pub fn in_trouble(&self) -> Vec<(Uuid, i32, String)> {
         let open = self.all().into_iter();
         let open = open.filter_map(|p| Some((p.topic_id(), p.index(), p.offline_reason()?)));

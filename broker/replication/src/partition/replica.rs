@@ -15,12 +15,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Leadership {
     /// The leader's node id, if known.
     pub leader: Option<i32>,
-    /// Who will lead next, as far as can be foreseen.
+    /// The broker that is expected to lead next.
     pub expected: Option<i32>,
     pub term: u64,
-    /// What clients are told of the term.
+    /// The leader epoch that clients see for this term.
     pub epoch: i32,
-    /// We lead, and everything committed before us is applied.
+    /// This replica leads, and has applied everything that earlier terms committed.
     pub serving: bool,
 }
 
@@ -116,7 +116,8 @@ impl LocalReplica {
         }
     }
 
-    /// Whether all that the log holds is another cluster's, and more may follow.
+    /// Whether the partition is a mirror that has not ended: all its records come from another
+    /// cluster.
     pub fn is_mirroring(&self) -> bool {
         self.mirror.read().is_some() && self.progress.mirror_end().is_none()
     }
@@ -137,8 +138,8 @@ impl LocalReplica {
     }
 }
 
-/// Kafka's leader epoch is the Raft term, counted from where the epochs of the topic begin. Terms grow by one per election:
-/// 2^31 of them do not happen.
+/// Kafka's leader epoch is the Raft term plus the topic's epoch offset. The term rises by one per
+/// election, so it does not reach 2^31.
 pub fn epoch_of(term: u64, epochs_after: i32) -> i32 {
     let term = i32::try_from(term).unwrap_or(i32::MAX);
     term.saturating_add(epochs_after)

@@ -1,7 +1,8 @@
 //! Retention: the leader proposes where the log starts; every replica then drops what lies below.
 //!
-//! A pure function of storage decides what is too old or too much. The new start goes through the
-//! log, so that all replicas, and clients that fetch, agree.
+//! A pure function in `logd_storage` decides which segments exceed the limits on age and size. The
+//! new start offset goes through the Raft log, so that all replicas and their consumers agree on
+//! it.
 
 mod diagnosis;
 
@@ -22,8 +23,8 @@ use tracing::{info, warn};
 /// One partition must not hold up the others for longer.
 const RETAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Applies every topic's retention, round after round, until it is dropped. If the interval gets
-/// shorter, the next round comes sooner.
+/// Applies every topic's retention periodically, until it is dropped. A shorter interval takes
+/// effect immediately.
 pub async fn keep(registry: Arc<Registry>, mut every: watch::Receiver<Duration>, clock: Clock) {
     loop {
         let begun = Instant::now();
@@ -72,14 +73,14 @@ async fn retain_and_diagnose(
 }
 
 impl Partition {
-    /// Applies the topic's retention once: whoever leads says where the log starts, and every replica drops
-    /// its own files below.
+    /// Applies the topic's retention once. The leader proposes the log start offset, and every
+    /// replica deletes its own files below it.
     ///
     /// # Errors
     /// If the group has stopped, or the command's outcome is unknown: the next round tries again.
     pub async fn retain(&self, now_ms: i64) -> Result<(), ProposeError> {
         let (log, at) = (self.replica.log.clone(), Instant::now().into_std());
-        // Followers look at ages too: the next leader needs them.
+        // Followers track the ages of segments too, because the next leader needs them.
         if let Err(error) = run_blocking(move || log.look_at_ages(now_ms, at)).await {
             warn!(topic = self.replica.topic, partition = self.replica.index, %error, "records without a time do not expire yet");
         }
@@ -105,7 +106,8 @@ fn roll_if_passed(replica: &LocalReplica) {
     }
 }
 
-/// Drops files below the local start that have left the Raft log: nobody else needs to know.
+/// Deletes the files below the local start offset that have left the Raft log. This needs no
+/// coordination with other replicas.
 fn drop_below_log_start(replica: &LocalReplica) -> Result<(), ProposeError> {
     let done = |result: std::io::Result<()>| {
         if let Err(error) = result {

@@ -1,8 +1,8 @@
 //! Slowly reads data that nobody else reads, so that damage is found while other replicas can
 //! repair it.
 //!
-//! Each entry that is read is compared with its checksum. A difference fences the log, which starts
-//! the repair of the replica. Not here: that repair.
+//! Each entry is verified against its checksum. A mismatch fences the log, which starts the repair
+//! of the replica.
 
 use super::{Partition, Registry};
 use logd_base::blocking::run_blocking;
@@ -18,7 +18,7 @@ const PIECE_BYTES: usize = 1 << 20;
 /// A pause between two rounds over all partitions.
 const REST: Duration = Duration::from_secs(60);
 
-/// Reads every partition round after round, at most so many bytes per second, until it is dropped; 0: not at all.
+/// Scrubs all partitions repeatedly at the given rate, until it is dropped. A rate of 0 pauses it.
 pub async fn keep(registry: Arc<Registry>, mut bytes_per_second: watch::Receiver<u64>) {
     loop {
         pause(0, &mut bytes_per_second).await;
@@ -91,8 +91,8 @@ fn tell(partition: &Partition, error: &ReadError) {
     );
 }
 
-/// Reads one piece of a segment that has left the Raft log. Returns the row after it, if there is
-/// one, and its size.
+/// Reads one chunk of a segment that has left the Raft log. Returns the position of the next entry,
+/// if there is one, and the bytes read.
 fn read_below(segment: &BaseSegment, from: u64) -> Result<(Option<u64>, usize), ReadError> {
     let mut bytes = 0;
     for (row, entry) in (from..).zip(segment.entries_from(from)?) {
@@ -104,7 +104,8 @@ fn read_below(segment: &BaseSegment, from: u64) -> Result<(Option<u64>, usize), 
     Ok((None, bytes))
 }
 
-/// Reads one piece of sealed entries. Returns the index after it, and its size; `None` at the end.
+/// Reads one chunk of the Raft log from the disk. Returns the next index and the bytes read, or
+/// `None` at the end.
 fn read_piece(partition: &Partition, from: u64) -> Result<Option<(u64, usize)>, ReadError> {
     let log = &partition.replica.log;
     let from = from.max(log.bounds().first_index);

@@ -1,9 +1,8 @@
 //! A partition's replicated state: high watermark, log start, committed producers and their open transactions.
 //!
-//! Promise: the state follows from the committed entries alone; the clock only decides when a
-//! silent producer is forgotten. The high watermark is published after the state holds the entry,
-//! so whoever it wakes up finds the entry.
-//! Not here: leadership, proposals, bytes of records.
+//! The state depends only on the committed entries, except that the clock decides when an idle
+//! producer is forgotten. The high watermark is published after an entry is applied, so a task that
+//! it wakes sees the entry's effects.
 
 use super::cursor::ReplayCursors;
 use super::manifest::Manifest;
@@ -42,8 +41,8 @@ pub const MIRROR_END: ControlKind = ControlKind::new(5);
 /// times, so a replica that replays it cannot tell otherwise.
 pub const EXPIRE_PRODUCERS: ControlKind = ControlKind::new(6);
 
-/// How often silent producers are looked for while batches come, as in Kafka
-/// (`producer.id.expiration.check.interval.ms`).
+/// How often idle producers are expired while batches arrive, like Kafka's
+/// `producer.id.expiration.check.interval.ms`.
 const EXPIRE_EVERY_MS: i64 = 600_000;
 
 /// Layout versions of a captured state: the second one has transactions, and is written only where there are any.
@@ -58,10 +57,10 @@ const STATE_WITH_COMPACT_PRODUCERS: u8 = 5;
 /// The forgotten producers, followed by a state of an earlier version. Only where there are any.
 const STATE_WITH_FORGOTTEN_PRODUCERS: u8 = 6;
 
-/// Milliseconds since the epoch, from whoever owns the clock.
+/// Returns the time in Unix milliseconds.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// How many milliseconds a silent producer is remembered, asked each time.
+/// Returns the current `producer.id.expiration.ms`.
 pub type Expiration = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// The producers that a partition cannot have forgotten without recording it, asked each time.
@@ -73,7 +72,7 @@ pub struct OpenTransaction {
     pub producer_id: i64,
     pub epoch: i16,
     pub first_offset: i64,
-    /// Of the last one that ended.
+    /// The coordinator epoch of the producer's last marker.
     pub coordinator_epoch: i32,
 }
 
@@ -93,15 +92,15 @@ impl OpenTransaction {
     }
 }
 
-/// What readers may look at without the state's lock.
+/// The offsets and flags that readers can access without the state machine's lock.
 #[derive(Debug)]
 pub struct CommitProgress {
     high_watermark: AtomicI64,
-    /// The same, for those who wait for it.
+    /// The high watermark as a channel, for tasks that wait for it.
     high_watermark_changes: watch::Sender<i64>,
     log_start: AtomicI64,
     manifest: Mutex<Option<Box<Manifest>>>,
-    /// The manifest's, so that local reads take no lock.
+    /// A copy of the manifest's local start offset, so that local reads take no lock.
     local_start: AtomicI64,
     /// Where the first open transaction began; `i64::MAX` if none is open.
     first_open: AtomicI64,
@@ -222,7 +221,7 @@ pub struct PartitionState {
     clock: Clock,
     producer_expiration_ms: Expiration,
     tracked_producer_ids: TrackedProducerIds,
-    /// When silent producers are looked for next.
+    /// When idle producers are expired next.
     expire_at_ms: i64,
     /// Producers may have expired since the last [`EXPIRE_PRODUCERS`].
     has_unlogged_expirations: bool,
@@ -236,7 +235,7 @@ impl PartitionState {
         producer_expiration_ms: Expiration,
         tracked_producer_ids: TrackedProducerIds,
     ) -> Self {
-        // Everything above the log start is worth keeping, even if it has left the Raft log.
+        // Keep everything above the log start offset, even if it has left the Raft log.
         log.set_floor(0);
         Self {
             log,
@@ -278,7 +277,7 @@ impl PartitionState {
         })
     }
 
-    /// Who has written lately, by id, and in which transactions.
+    /// The active producers in order of ID, with their transactions.
     pub fn active(&self) -> Vec<(ActiveProducer, ProducerTransaction)> {
         let active = self.producers.active().into_iter();
         active.map(|p| (p, self.transactions.of(p.id))).collect()
@@ -305,8 +304,8 @@ impl PartitionState {
             self.apply_producer(entry, &header);
         }
         self.keep_storable();
-        // Before the high watermark: nobody reads past a transaction that has just begun, and whoever waits for its end
-        // finds it.
+        // Publish this before the high watermark. Then no reader passes a transaction that has just
+        // begun, and a task that waits for a marker sees its effect.
         let end = entry.base_offset + i64::from(entry.records);
         self.tell_transactions(end);
         self.progress.advance(end);
@@ -322,7 +321,7 @@ impl PartitionState {
             let (offset, timestamp) = (entry.base_offset, header.max_timestamp);
             self.producers.record(sequence, offset, timestamp, now);
         } else if is_transactional {
-            // Offsets that a group commits in a transaction have no numbers.
+            // A group's transactional offset commits have no sequence numbers.
             self.producers.fence(id, epoch, entry.base_offset, now);
         }
         if is_transactional {
@@ -330,7 +329,7 @@ impl PartitionState {
         }
     }
 
-    /// The end of a transaction. Control batches of other kinds are for others.
+    /// Applies a transaction marker, and ignores other control batches.
     fn apply_marker(&mut self, entry: &Committed<'_>, header: &BatchHeader) {
         let batch = Bytes::from([&entry.head[..], &entry.body[..]].concat());
         if let Some(marker) = Marker::read(&batch)
@@ -360,7 +359,7 @@ impl PartitionState {
             })
     }
 
-    /// For a log that is applied up to `end`.
+    /// Publishes the first unstable offset, for a log that is applied up to `end`.
     fn tell_transactions(&self, end: i64) {
         let (first, any) = (self.transactions.first_open(end), self.transactions.any());
         let first = first.unwrap_or(i64::MAX);

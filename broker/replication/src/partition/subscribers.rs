@@ -143,7 +143,8 @@ impl Subscribers {
         }
     }
 
-    /// A replica is closed when it leaves the registry. A reader that found it just before is then sent back at once.
+    /// A replica is closed when it leaves the registry. A reader that looked it up just before is
+    /// then woken immediately.
     pub fn set_closed(&self, is_closed: bool) {
         self.0.lock().is_closed = is_closed;
         self.notify();

@@ -39,7 +39,7 @@ pub(super) async fn open_with_clock() -> (tempfile::TempDir, Arc<Partition>, Arc
     (dir, partition, now)
 }
 
-/// Looks at a future once, as a connection's task does when it is woken.
+/// Polls a future once, as a connection's task does when it is woken.
 async fn poll_once(future: &mut (impl Future + Unpin)) -> bool {
     poll_fn(|cx| Poll::Ready(Pin::new(&mut *future).poll(cx).is_ready())).await
 }
@@ -50,7 +50,7 @@ async fn outcome(appending: PendingAppend) -> Result<Appended, AppendError> {
         .expect("a batch's produce is known in time")
 }
 
-/// A batch in flight, and the way to refuse it.
+/// Simulates an in-flight batch, and returns the status through which the test can reject it.
 async fn fake_in_flight(partition: &Partition, ghost: BatchSequence) -> Refusal {
     let refusal = Refusal::default();
     let request = SequenceRequest {
@@ -98,7 +98,7 @@ async fn a_batch_that_waits_for_its_turn_does_not_stop_the_connection_that_holds
     let mut waiting = partition.writer().append(numbered(9, 5)).await.unwrap();
     assert!(!poll_once(&mut waiting).await, "it waits");
 
-    // A commit wakes it while somebody else holds the queue, so it waits for the queue.
+    // A commit wakes it while another task holds the append lock, so it waits for the lock.
     let queue = partition.writer.lock_appends().await;
     let batch = numbered(10, 0);
     let proposal = crate::raft::Proposal::data(batch.bytes, 1, 5);
@@ -111,14 +111,14 @@ async fn a_batch_that_waits_for_its_turn_does_not_stop_the_connection_that_holds
         .unwrap();
     assert!(!poll_once(&mut waiting).await, "it still waits");
 
-    // Its connection hands the next request over, and polls nothing else until that is queued.
+    // Its connection starts the next request, and polls nothing else until that is queued.
     drop(queue);
     let next = tokio::time::timeout(TIMEOUT, partition.writer().append(numbered(11, 0))).await;
     let next = next.expect("a future that nobody polls does not hold the queue");
     assert_eq!(outcome(next.unwrap()).await.unwrap().base_offset, 1);
 }
 
-/// A leader that hands over takes no more records, so it must not stay what it is.
+/// A transferring leader accepts no more records, so it must not stay the leader.
 #[tokio::test]
 async fn a_leader_whose_heir_never_comes_steps_down_though_its_log_has_just_grown() {
     let (_dir, partition) = open().await;
@@ -186,7 +186,7 @@ pub(super) async fn produce_with_retries(
     }
 }
 
-// Its client has sent both before it hears of either.
+// The client has sent both batches before it gets a response to either.
 #[tokio::test]
 async fn what_comes_behind_a_batch_that_was_refused_is_sent_back_and_not_called_a_gap() {
     let (_dir, partition) = open().await;
@@ -244,7 +244,7 @@ async fn a_batch_behind_one_that_was_just_refused_is_sent_back_and_not_called_a_
     let (_dir, partition) = open().await;
     produce(&partition, numbered(9, 0)).await.unwrap();
     let refusal = fake_in_flight(&partition, BatchSequence::new(9, 0, 1, 1)).await;
-    // Nobody has looked at the answer yet.
+    // The failed batch's future has not been polled yet.
     refusal.set();
     assert_eq!(produce(&partition, numbered(9, 2)).await, Err(RETRY_FROM_1));
     for again in [1, 2] {
@@ -253,7 +253,7 @@ async fn a_batch_behind_one_that_was_just_refused_is_sent_back_and_not_called_a_
     }
 }
 
-// A client that is told of a gap where it left none gives up for good.
+// A client treats a gap that it did not cause as fatal.
 #[tokio::test]
 async fn batches_that_are_sent_again_are_judged_in_the_order_they_come() {
     let (_dir, partition) = open().await;
@@ -333,7 +333,7 @@ async fn a_disk_that_is_nearly_full_refuses_clients_and_takes_what_is_internal()
     assert_eq!(taken.await, Ok(0));
 }
 
-// What openraft publishes of a group is empty until its core has run once, which a busy machine puts off.
+// A group's metrics are empty until openraft's core has run once, which a busy machine delays.
 #[tokio::test]
 async fn a_replica_that_is_alone_says_so_and_leads_as_soon_as_it_is_opened_again() {
     let dir = tempfile::tempdir().unwrap();
@@ -370,7 +370,7 @@ async fn nothing_is_acknowledged_after_a_write_that_failed() {
     assert_eq!(partition.offsets().high_watermark, 0);
 }
 
-/// Does the disk's work, now and then.
+/// Spawns a task that does the disk's work every millisecond.
 pub(super) fn pumping(disk: &Disk) -> tokio::task::JoinHandle<()> {
     let disk = disk.clone();
     tokio::spawn(async move {
@@ -381,7 +381,7 @@ pub(super) fn pumping(disk: &Disk) -> tokio::task::JoinHandle<()> {
     })
 }
 
-/// A simulated disk. It hangs once the task is ended.
+/// A simulated disk and the task that drives it. The disk hangs once the task is aborted.
 pub(super) fn working_disk() -> (Disk, tokio::task::JoinHandle<()>) {
     let options = DiskOptions {
         pump: Pump::Manual,

@@ -69,7 +69,8 @@ async fn read(partition: &Partition, offset: i64, max_bytes: usize) -> ReadOutco
         .unwrap()
 }
 
-/// What a client makes of an answer, by the rules of Kafka's: the numbers from an offset on, and where it reads next.
+/// What a Kafka client takes from a response: the numbers from offset `from` on, and its next
+/// offset.
 fn received(outcome: &ReadOutcome, from: i64) -> (Vec<u32>, i64) {
     let mut bytes = BytesMut::new();
     for batch in outcome.batches.clone() {
@@ -134,7 +135,7 @@ async fn trap_42_readers_of_committed_data_stop_at_what_is_open_and_skip_what_wa
     let outcome = read(&partition, 0, 1 << 20).await;
     assert_eq!(outcome.aborted.len(), 1);
     assert_eq!(received(&outcome, 0).0, [1, 4]);
-    // Whoever begins in the middle is told as well.
+    // A reader that starts inside the transaction also learns that it was aborted.
     assert_eq!(read_all(&partition, began + 1, 1).await.0, [4]);
     let seven = partition.active_producers()[0].1;
     assert_eq!((seven.first_offset, seven.coordinator_epoch), (None, 3));
@@ -178,7 +179,7 @@ async fn a_marker_that_comes_twice_or_for_nothing_changes_nothing() {
     }
     end(&partition, 9, false).await;
     assert_eq!(read_all(&partition, 0, 1 << 20).await.0, [1]);
-    // A marker does not break the row of numbers.
+    // A marker does not interrupt the producer's sequence numbers.
     records(&partition, 7, 1, &[2]).await;
     end(&partition, 7, true).await;
     assert_eq!(read_all(&partition, 0, 1 << 20).await.0, [1, 2]);
@@ -198,10 +199,10 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(prop_oneof![3 => write, 1 => end], 1..60)
 }
 
-/// Who wrote a number, and in which of its transactions.
+/// The producer of a number, and the index of its transaction.
 pub(super) type Written = (i64, usize);
 
-/// What was written, by offset, and which transactions have ended how.
+/// The records by offset, and the outcomes of the completed transactions.
 #[derive(Default)]
 pub(super) struct Story {
     pub log: BTreeMap<i64, (u32, Written)>,
@@ -233,7 +234,7 @@ impl Story {
         }
     }
 
-    /// Where the first transaction began that is open.
+    /// The first offset of the oldest open transaction.
     pub fn first_open(&self) -> Option<i64> {
         let is_open = |by: &Written| by.0 != PLAIN && !self.outcomes.contains_key(by);
         let mut open = self.log.iter().filter(|(_, (_, by))| is_open(by));
@@ -295,7 +296,7 @@ async fn trap_51_the_end_of_a_transaction_keeps_its_producer_known() {
     }
 }
 
-/// Offsets that groups commit in transactions come without numbers.
+/// A group's transactional offset commits have no sequence numbers.
 #[tokio::test]
 async fn silent_producers_are_forgotten_also_where_nobody_numbers_batches() {
     let (_dir, partition, now) = open_with_clock().await;
@@ -427,7 +428,7 @@ async fn who_ends_transactions_behind_a_part_of_the_log_does_not_count_there() {
         records(&partition, producer, 0, &[1]).await;
     }
     let to = end(&partition, 7, false).await + 1;
-    // The first end behind the part is that of what began in it.
+    // A producer's first marker beyond the range ends the transaction that began within it.
     for commits in [true, false] {
         end(&partition, 8, commits).await;
         end(&partition, 9, !commits).await;

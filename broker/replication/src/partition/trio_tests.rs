@@ -102,7 +102,7 @@ async fn three_of_three_are_waited_for_and_who_is_not_there_is_told_of() {
     assert_eq!(trio.append_for(true, b"one").await, Ok(0));
     trio.wait_for_min_isr(0).await;
 
-    // A majority has it; the third is there, and slow.
+    // A majority has the batch. The third replica is alive, but slow.
     trio.wires.cut.write().insert(3);
     assert_eq!(trio.append(b"two").await, Ok(1));
     let early = timeout(
@@ -114,7 +114,7 @@ async fn three_of_three_are_waited_for_and_who_is_not_there_is_told_of() {
     trio.wires.cut.write().clear();
     trio.wait_for_min_isr(1).await;
 
-    // It goes while a batch is on its way.
+    // The third replica fails while a batch is being replicated.
     trio.wires.cut.write().insert(3);
     assert_eq!(trio.append(b"three").await, Ok(2));
     trio.wires.silent.write().insert(3);
@@ -214,7 +214,7 @@ async fn committed_readers_go_on_though_a_recovered_replica_had_only_a_part() {
     assert_eq!(read_all(&alone, start, 1).await, (vec![4], start + 1));
 }
 
-/// One that was refused, and one that was on its way behind it by then.
+/// The first batch was rejected while the second was already on its way.
 #[tokio::test]
 async fn what_an_unnumbered_producer_had_sent_behind_a_refused_batch_does_not_overtake_it() {
     let (_dir, partition) = crate::test_support::open().await;
@@ -377,7 +377,7 @@ async fn a_leader_with_full_followers_takes_no_records_and_transactions_end() {
     assert_eq!(trio.append(b"value").await, Ok(0));
     *wires.full.write() = BTreeSet::from([2, 3]);
     wires.spare.store(true, Ordering::Release);
-    // It does not know yet, and has taken this one when it hears of it.
+    // The leader accepts this batch before it learns that the followers are full.
     let mut taken = BatchBuilder::new().producer(7, 0, 0).transactional();
     taken.push(5, None, Some(b"value"), &[]).unwrap();
     let taken = leader
@@ -401,7 +401,7 @@ async fn a_leader_with_full_followers_takes_no_records_and_transactions_end() {
     assert_eq!(taken.await.map(|there| there.base_offset), Ok(1));
     assert_eq!(leader.offsets().last_stable, 3);
 
-    // One disk with room is enough. Its pings say so.
+    // One follower with free space is enough. Its heartbeats report that.
     wires.full.write().remove(&2);
     let exchange = wires.exchanges.read()[&1].clone();
     let has_room = || {

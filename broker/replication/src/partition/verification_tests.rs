@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A coordinator that answers when it is let.
+/// A coordinator that responds only when the test gives it a permit.
 #[derive(Clone)]
 struct Coordinator {
     answer: Result<u64, VerificationError>,
@@ -138,7 +138,7 @@ async fn trap_46_the_next_transaction_begins_behind_the_marker_of_the_last_one()
         outcome(send(&partition, (1, 0), next).await).await
     });
     assert_eq!((ended, next), (Ok(()), Ok(2)));
-    // The same again, as its coordinator has not heard the answer.
+    // The coordinator has not received the response, and repeats the marker.
     end(&partition, marker(1, true, 1)).await.unwrap();
     assert_eq!(partition.offsets().last_stable, 2);
     end(&partition, marker(2, true, 2)).await.unwrap();

@@ -1,7 +1,8 @@
-//! The bodies of an exchange: its messages go past `tonic`, which would copy each record into a message and out of it.
+//! The HTTP bodies of the Exchange call. Its messages bypass `tonic`'s codec, which would copy each
+//! record when encoding and again when decoding.
 //!
-//! A layer on each side changes bodies: a caller's own body takes the place of the one that `tonic` made, and a server
-//! gets the body as it arrived. The rest of the call is `tonic`'s.
+//! On the client, a layer replaces the body that `tonic` built with the caller's own. On the
+//! server, a layer passes the raw body to the service. `tonic` handles the rest of the call.
 
 use super::request_table::RequestTable;
 use http_body::Frame;
@@ -22,7 +23,7 @@ use tonic::body::Body;
 use tonic::codegen::{Body as HttpBody, Bytes, Service, http};
 use tonic::server::NamedService;
 
-/// The path of the call whose bodies are ours.
+/// The path of the call whose bodies bypass `tonic`.
 const EXCHANGE: &str = "/logd.rpc.v1.Broker/Exchange";
 
 /// Each piece is an HTTP/2 frame and a system call, which cost more than copying this much.
@@ -31,7 +32,7 @@ const BY_REFERENCE_BYTES_MIN: usize = 16 << 10;
 /// Queued messages, of any groups, are encoded together up to this size.
 const COALESCED_BYTES_MAX: usize = 120 << 10;
 
-/// A body on its way between a call and its layer.
+/// Carries a body between a call and its layer, as a request extension.
 #[derive(Clone)]
 pub(super) struct Passed(Arc<Mutex<Option<Body>>>);
 
@@ -45,7 +46,7 @@ impl Passed {
     }
 }
 
-/// Sends the body that was passed with the request.
+/// The client's layer, which sends the body from the request's [`RawBody`].
 #[derive(Clone)]
 pub(super) struct Sending<S>(pub S);
 
@@ -67,7 +68,7 @@ impl<S: Service<http::Request<Body>>> Service<http::Request<Body>> for Sending<S
     }
 }
 
-/// Passes the body of an exchange to its service.
+/// The server's layer, which moves the body of an Exchange call into a [`RawBody`].
 #[derive(Clone)]
 pub(super) struct Receiving<S>(pub S);
 
@@ -183,10 +184,10 @@ impl Messages {
         }
     }
 
-    /// The next message; none when the caller has ended.
+    /// The next message, or `None` when the caller has ended the stream.
     ///
     /// # Errors
-    /// If the connection is lost, or what arrives is no message.
+    /// If the connection is lost, or a message cannot be decoded.
     pub async fn next(&mut self) -> Result<Option<Envelope>, Status> {
         loop {
             let next = self.arriving.decode();

@@ -1,8 +1,7 @@
-//! Whether two brokers understand each other: the protocol between them, the cluster's feature level, and where
-//! their metadata comes from. Pure.
+//! Checks that two brokers are compatible in their inter-broker protocol, the cluster's feature
+//! level, and the lineage of their metadata. The code is pure.
 //!
-//! Promise: the check works both ways. Either broker may be the older one, and either may be the
-//! one that asks.
+//! The check is symmetric: either broker may be the older one, and either may make the call.
 
 use logd_proto::rpc::peer::{Identity, Lineage};
 use std::cmp::Ordering;

@@ -1,8 +1,8 @@
-//! How other brokers are reached: TCP, and TLS on it.
+//! Opens TCP connections to other brokers, with TLS if it is configured.
 //!
-//! Promise: where TLS is on, only a broker is spoken to. A certificate that the same authority gave to a client does not
-//! do, whatever host it names.
-//! Invariant: `optional` is for the way from open to closed. Only then is a broker that has no TLS yet reached without.
+//! Over TLS, the peer must present a broker's certificate. A client's certificate from the same CA
+//! is rejected, whatever host it names. The mode `optional` exists for migrating a cluster to TLS:
+//! only then does the connector fall back to plaintext for a broker that has no TLS yet.
 
 use super::endpoint::{RpcError, endpoint, unreachable};
 use super::transport::{PeerChannel, PeerNetwork};
@@ -28,13 +28,13 @@ use tonic::transport::Channel;
 /// Two round trips between brokers.
 const ALERT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Who counts as a broker, and with what this one shows that it is one.
+/// This broker's certificates, and the rules that identify other brokers.
 #[derive(Debug, Clone)]
 pub struct Security {
     pub certificates: Certificates,
-    /// Changes at once.
+    /// The current `rpc.tls`. A change applies immediately.
     pub mode: watch::Receiver<TlsMode>,
-    /// What brokers' certificates say, as `rpc.peers` has it.
+    /// The patterns from `rpc.peers` that a broker's certificate must match.
     pub peers: Arc<[String]>,
 }
 
@@ -89,7 +89,7 @@ impl Connector {
         self.mode() == TlsMode::On
     }
 
-    /// Returns when a connection of this kind is not good enough any more.
+    /// Resolves when TLS becomes required, if the connection is not encrypted.
     pub(super) async fn wants_better_than(&self, encrypted: bool) {
         let Some(security) = self.security.as_ref().filter(|_| !encrypted) else {
             return std::future::pending().await;
@@ -103,7 +103,7 @@ impl Connector {
     /// A connection for other services than the brokers' own.
     ///
     /// # Errors
-    /// If nobody accepts at the address, or nobody that may be spoken to.
+    /// If the connection fails, or the peer's certificate is not accepted.
     pub async fn open(&self, address: &str) -> Result<Channel, RpcError> {
         self.channel(address).await.map(|(channel, _)| channel)
     }

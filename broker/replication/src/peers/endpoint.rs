@@ -1,4 +1,4 @@
-//! Addresses of brokers: how they are dialled, and why nobody answers.
+//! HTTP/2 settings and errors of the connections between brokers.
 
 use super::executor::PeerExecutor;
 use crate::config::address::{join_host_port, split_host_port};
@@ -10,8 +10,8 @@ use tonic::transport::Endpoint;
 /// Bytes of one message between brokers.
 pub(super) const MESSAGE_BYTES_MAX: usize = 96 << 20;
 
-/// A peer on the same continent accepts a connection in this time; one that does not counts as
-/// away.
+/// A peer on the same continent accepts a connection within this time. One that does not counts as
+/// unreachable.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Heartbeats cover only one of a link's connections. HTTP/2 pings keep the other one open in firewalls, and end it if it
@@ -71,7 +71,7 @@ pub(super) fn http2_server() -> http2::Builder<PeerExecutor> {
     server
 }
 
-/// Why nobody answers at an address, from the error's first cause.
+/// Classifies a failed connection attempt by its root cause.
 pub(super) fn unreachable(address: &str, error: &(dyn std::error::Error + 'static)) -> RpcError {
     let mut cause = error;
     while let Some(deeper) = cause.source() {

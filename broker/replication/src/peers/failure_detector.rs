@@ -314,7 +314,7 @@ impl FailureDetector {
         self.heartbeats_suspended.load(Ordering::Acquire)
     }
 
-    /// Called several times a second, to tell pauses of this process.
+    /// Called several times a second, to detect pauses of this process.
     pub fn note_running(&self) {
         let (now, mut running) = (Instant::now(), self.running.write());
         if running
@@ -353,7 +353,8 @@ impl FailureDetector {
         let mut times = self.peers.write();
         let acknowledged = &mut times.entry(disk).or_default().acknowledged;
         if !is_recent(*acknowledged) {
-            // Counted first: whoever sees the new lease must also see that the old one expired.
+            // Count first, so that a thread that sees the new lease also sees that the old one
+            // expired.
             self.lease_expiries.fetch_add(1, Ordering::AcqRel);
         }
         *acknowledged = (*acknowledged).max(Some(sent));
@@ -554,7 +555,7 @@ mod tests {
         assert!(!detector.disk_is_slow(1));
         tokio::time::advance(HEARTBEAT_TIMEOUT / 2).await;
         detector.record_ack(1, Instant::now());
-        // An answer that comes late says nothing new.
+        // A late acknowledgement does not extend the lease.
         detector.record_ack(1, Instant::now() - HEARTBEAT_TIMEOUT);
         assert!(detector.has_heartbeat_from(1) && detector.has_lease_from(1));
         tokio::time::advance(HEARTBEAT_TIMEOUT / 2).await;

@@ -1,8 +1,8 @@
-//! Connections to the broker-to-broker port: encrypted or not, and by whom.
+//! Accepts connections on the inter-broker port, detects TLS, and identifies the caller.
 //!
-//! Promise: as soon as `rpc.tls` is on, nobody is heard who speaks no TLS, also on connections from before.
-//! Bounds: connections, and the time until one speaks HTTP/2. From then on pings show whether somebody is there.
-//! Not here: what each caller may do, which the services decide.
+//! Once `rpc.tls` is on, plaintext connections are refused and existing ones are closed. The number
+//! of connections is limited, and so is the time until the HTTP/2 preface. After that, HTTP/2 pings
+//! detect dead callers. The services authorize each call.
 
 use super::connector::Security;
 use crate::config::start::TlsMode;
@@ -22,21 +22,21 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Sleep;
 
-/// Who is at the other end of a call. Found in its extensions.
+/// The caller of an RPC, stored in the request's extensions.
 #[derive(Debug, Clone)]
 pub struct Caller {
     pub peer: SocketAddr,
-    /// Absent: it speaks plain TCP, and may be anybody.
+    /// `None` for a plaintext connection, whose caller is unauthenticated.
     pub certified: Option<Certified>,
 }
 
 #[derive(Debug, Clone)]
 pub struct Certified {
-    /// Whom the certificate belongs to.
+    /// The certificate's subject.
     pub subject: Subject,
-    /// What makes it a broker; none for anybody else.
+    /// The certificate's names that match `rpc.peers`. Empty unless it is a broker's certificate.
     pub names: Arc<[String]>,
-    /// While it is on, nobody is let in without a certificate: so this one says which broker it is.
+    /// While `rpc.tls` is on, every caller has a certificate, so the names identify the broker.
     mode: watch::Receiver<TlsMode>,
 }
 
@@ -47,13 +47,13 @@ impl Certified {
 }
 
 impl Caller {
-    /// Whether it may do what only brokers do.
+    /// Whether the caller may use the calls that are reserved for brokers.
     pub fn may_be_a_broker(&self) -> bool {
         let certified = self.certified.as_ref();
         certified.is_none_or(Certified::is_a_broker)
     }
 
-    /// The names that it may speak for; absent where it may speak for everybody.
+    /// The broker names that the caller may act for. `None` if it is not restricted.
     pub fn bound_to(&self) -> Option<&Arc<[String]>> {
         let certified = self.certified.as_ref();
         let certified = certified.filter(|certified| *certified.mode.borrow() == TlsMode::On);
@@ -61,7 +61,7 @@ impl Caller {
     }
 }
 
-/// What HTTP/2 begins with.
+/// The length of the HTTP/2 connection preface.
 const PREFACE_BYTES: usize = 24;
 
 const PREFACE_DEADLINE: Duration = Duration::from_secs(10);
@@ -69,9 +69,9 @@ const PREFACE_DEADLINE: Duration = Duration::from_secs(10);
 pub(super) struct Arrived {
     stream: Stream,
     caller: Caller,
-    /// Resolves when callers of this kind are not heard any more.
+    /// Resolves when the connection must be closed.
     unwanted: Pin<Box<dyn Future<Output = ()> + Send>>,
-    /// Until the first bytes are here: how many are missing, and how long they may take.
+    /// Until the preface has arrived: its missing bytes, and its deadline.
     preface: Option<(usize, Pin<Box<Sleep>>)>,
     _place: OwnedSemaphorePermit,
 }
@@ -165,7 +165,7 @@ impl AsyncWrite for Arrived {
     }
 }
 
-/// Accepts until the stream is dropped. `most`: connections at once.
+/// Accepts up to `connections_max` concurrent connections, until the stream is dropped.
 ///
 /// Dropping the stream also ends its connections. They are served on detached tasks, which would go on
 /// answering pings, so that peers would take a stopped broker for a live leader.
@@ -229,7 +229,7 @@ async fn enter(
     Ok(Arrived::new(stream, caller, pending(), place))
 }
 
-/// Resolves when brokers speak nothing but TLS.
+/// Resolves when TLS becomes required.
 async fn is_on(mut mode: watch::Receiver<TlsMode>) {
     if mode.wait_for(|mode| *mode == TlsMode::On).await.is_err() {
         // The broker stops.
@@ -253,7 +253,8 @@ mod tests {
             client.write_all(&vec![b'x'; said]).await.unwrap();
             let mut here = arrived.next().await.unwrap();
             here.read_exact(&mut vec![0; said]).await.unwrap();
-            // No sooner: a clock that nobody waits for runs ahead of bytes that are on their way.
+            // Pause only now, because a paused clock would advance while bytes are still in
+            // transit.
             tokio::time::pause();
             let (mut next, patience) = ([0], Duration::from_secs(3_600));
             let ended = tokio::time::timeout(patience, here.read(&mut next)).await;

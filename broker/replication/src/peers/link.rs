@@ -36,7 +36,8 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-/// Pauses between two dials: short after a loss, so that a restart is noticed; longer for one who stays away.
+/// The backoff between connection attempts: short at first, so that a restart is noticed, and
+/// longer while the peer stays down.
 const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(1);
 
@@ -211,7 +212,7 @@ impl LinkTask {
                         why,
                         "a peer's connection ended"
                     );
-                    // It may only have been the connection: dial at once, and see who accepts.
+                    // The peer may still be running, so reconnect immediately to find out.
                     self.disconnect(&why);
                     continue;
                 }

@@ -25,14 +25,14 @@ use tonic::service::Routes;
 use tower::ServiceExt;
 use tracing::debug;
 
-/// Connections at once: each other broker has two or three, and operators are few.
+/// The most concurrent connections. Each other broker has two or three, and operators are few.
 const CONNECTIONS_MAX: usize = 2_048;
 
-/// How often a quiet caller is asked whether it is still there, and how long it may take to answer.
+/// The interval and the timeout of HTTP/2 keep-alive pings.
 const PING_EVERY: Duration = Duration::from_secs(30);
 const PING_DEADLINE: Duration = Duration::from_secs(20);
 
-/// A bound socket that does not answer yet.
+/// A bound socket that does not accept connections yet.
 #[derive(Debug)]
 pub struct RpcListener {
     socket: TcpListener,
@@ -43,7 +43,7 @@ pub struct RpcListener {
 
 impl RpcListener {
     /// # Errors
-    /// If the address is taken or not ours.
+    /// If the address is in use, or is not a local one.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
         let address = socket.local_addr()?;

@@ -57,8 +57,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The half of a disk's random identity that stands for it in Raft groups: openraft counts in 64
-/// bits, and half of a random 128-bit number is as unique as a cluster needs.
+/// A disk's ID in Raft groups: the low 64 bits of its random ID. openraft's node IDs have 64 bits,
+/// which is unique enough for a cluster.
 pub fn disk_id(disk: u128) -> DiskId {
     (disk as u64).max(1)
 }
@@ -97,7 +97,7 @@ pub trait PeerRequestHandler: Send + Sync + 'static {
     fn on_newer_generation(&self, generation: u32);
 
     fn join(&self, request: JoinRequest, witness: bool) -> BoxFuture<'static, JoinResponse>;
-    /// `by`: the names in the caller's certificate, if it has to speak for itself.
+    /// `by` holds the names in the caller's certificate, if it may act only for those.
     fn propose(
         &self,
         request: ProposeRequest,
@@ -159,7 +159,7 @@ impl Peers {
         }))
     }
 
-    /// Keeps a link to each of these and to nobody else.
+    /// Keeps a link to each of these peers, and closes all other links.
     pub fn set(&self, wanted: &BTreeMap<DiskId, PeerAddress>) {
         let mut links = self.0.links.write();
         links.retain(|disk, link| wanted.get(disk) == Some(link.address()));
@@ -221,7 +221,7 @@ impl Peers {
         })
     }
 
-    /// How brokers are reached that there is no link to.
+    /// The connector, for reaching brokers that have no link.
     pub fn connector(&self) -> &Connector {
         &self.0.connector
     }

@@ -1,7 +1,7 @@
 //! The gRPC service for requests from peers.
 //!
-//! Invariant: an exchange is opened only to a broker of our own cluster that understands us, and whose disk is
-//! not an older copy of one we know.
+//! An exchange is accepted only from a compatible broker of this cluster whose disk is not an older
+//! copy of a known one.
 
 use super::address_book::{ADDRESS_HEADER, Announcement, REFERRALS_HEADER};
 use super::body::{Messages, Passed};
@@ -31,7 +31,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, info};
 
-/// The caller of an exchange says who it is in these headers.
+/// The headers that identify the caller of an exchange.
 const CLUSTER: &str = "logd-cluster";
 const DISK: &str = "logd-disk";
 const START: &str = "logd-start";
@@ -40,7 +40,8 @@ const KNOWN_START: &str = "logd-known-start";
 /// The version of the protocol, and the feature level, that the caller's build understands.
 const PROTOCOL: &str = "logd-protocol";
 const BUILD: &str = "logd-feature-version";
-/// Where the caller's metadata comes from: generation, survivor and term; absent from builds that know of no recovery.
+/// The lineage of the caller's metadata: generation, survivor and term. Builds without forced
+/// recovery omit it.
 const LINEAGE: &str = "logd-lineage";
 
 /// The headers that identify this broker when it opens a stream to `peer`.
@@ -77,7 +78,7 @@ fn encode_lineage(lineage: &Lineage) -> String {
     format!("{generation}.{survivor}.{term}")
 }
 
-/// `None` if it is no lineage.
+/// `None` if the value is malformed.
 fn decode_lineage(value: &str) -> Option<Lineage> {
     let mut numbers = value.split('.');
     let lineage = Lineage {
@@ -95,7 +96,8 @@ impl BrokerService {
         Self(context)
     }
 
-    /// A client's certificate opens the port, and not what brokers say to each other.
+    /// A client's certificate is enough to connect to the port, but not for the calls between
+    /// brokers.
     fn only_brokers<T>(request: &Request<T>) -> Result<(), Status> {
         match request.extensions().get::<Caller>() {
             Some(caller) if !caller.may_be_a_broker() => {
@@ -106,7 +108,7 @@ impl BrokerService {
         }
     }
 
-    /// Whether the caller may speak for a disk, and join at an address.
+    /// Checks that the caller may act for a disk, and join at an address.
     fn check_certificate<T>(
         &self,
         request: &Request<T>,
@@ -208,7 +210,7 @@ impl BrokerService {
     }
 }
 
-/// What a peer's identity says about its disk.
+/// The disk ID in a peer's identity.
 pub(super) fn disk_of(identity: &Identity) -> Option<DiskId> {
     let bytes = <[u8; 16]>::try_from(&identity.disk_incarnation[..]).ok()?;
     Some(disk_id(u128::from_be_bytes(bytes)))

@@ -1,11 +1,12 @@
 //! Whether a replica may take part in elections, with its vote or as a candidate.
 //!
-//! Promise: a disk that may have lost what it acknowledged elects nobody and is elected by nobody.
-//! Raft relies on voters to have what they said they had. An older copy of a disk has not, nor has
-//! a replica that is being refilled after damage, nor one that begins anew after a forced recovery:
-//! the survivor's log names such replicas as voters, up to the entry that makes the survivor the
+//! Raft relies on voters to keep what they have acknowledged, so a replica that may have lost
+//! entries neither votes nor campaigns. That applies to an older copy of a disk, to a replica that
+//! is being rebuilt after damage, and to one that starts again after a forced recovery. The
+//! survivor's log still names that last kind as voters, up to the entry that makes the survivor the
 //! only one.
-//! Not here: how that is found out (`logd_cluster::replicas::stale_disk`, `logd_cluster::replicas::heal`).
+//!
+//! `logd_cluster::replicas::stale_disk` and `logd_cluster::replicas::heal` detect these cases.
 
 use super::role::RoleCell;
 use logd_storage::Log;
@@ -13,7 +14,8 @@ use std::sync::Arc;
 
 pub(super) const FENCED: &str = "this replica is fenced until the controller decides its failover";
 
-/// Whether this broker's disk may vote at all.
+/// Returns whether this broker's disk has passed the stale-disk check, which it needs in order to
+/// vote.
 pub type Vetted = Arc<dyn Fn() -> bool + Send + Sync>;
 
 #[derive(Clone)]
@@ -24,7 +26,7 @@ pub(super) struct Candidacy {
 }
 
 impl Candidacy {
-    /// Why this replica takes no part in elections now.
+    /// Why this replica may not take part in elections now, if it may not.
     pub fn obstacle(&self) -> Option<&'static str> {
         if !(self.vetted)() {
             Some("this broker has just started, and waits for what others know of its disk")

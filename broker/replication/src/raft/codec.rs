@@ -1,7 +1,8 @@
-//! The small payloads that Raft keeps through storage: votes, memberships, a group's captured state.
+//! Encodes the small values that Raft keeps in storage: votes, memberships and a group's
+//! checkpointed state.
 //!
-//! Fixed layouts for what has a fixed size, JSON for memberships (rare, and readable in a dump).
-//! Not here: entries' data, which storage keeps as it is.
+//! Values of a fixed size have fixed layouts. Memberships are JSON, because they are rare and
+//! should be readable in a dump.
 
 use super::types::{LeaderId, LogId, Membership, RaftVote, StoredMembership, log_id};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -11,7 +12,8 @@ use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Raft's own bytes did not decode: the files were damaged past their checksums, or are of another version.
+/// Stored Raft state does not decode. The files have damage that their checksums missed, or are of
+/// another version.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
     #[error("{what} has {found} bytes, expected {expected}")]
@@ -82,7 +84,8 @@ pub(super) fn decode_membership(bytes: &[u8]) -> Result<Membership, CodecError> 
     Membership::new(wire.configs, nodes).map_err(|e| CodecError::Illegal(e.to_string()))
 }
 
-/// A state machine's state with that of its owner. Kept in the disk's checkpoint.
+/// A group's Raft state with the encoded state of its state machine, as stored in the disk's
+/// checkpoint.
 #[derive(Debug, Clone)]
 pub(super) struct Image {
     pub applied: Option<LogId>,
@@ -92,12 +95,12 @@ pub(super) struct Image {
     pub owner: Bytes,
 }
 
-/// A mark in a membership's length: another one follows, that of the snapshot's point. Older
-/// versions wrote only one.
+/// A flag in a membership's length, which says that the snapshot's membership follows. Older
+/// versions wrote only one membership.
 const ANOTHER: u32 = 1 << 31;
 
-/// `applied | one or two memberships | owner's state`. A membership is `its id | length u32 | bytes`, an id is
-/// `present u8, term u64, index u64`.
+/// `applied | one or two memberships | the state machine's state`. A membership is `its id | length
+/// u32 | bytes`, and an id is `present u8, term u64, index u64`.
 pub(super) fn encode_image(image: &Image) -> Result<Bytes, CodecError> {
     let mut out = BytesMut::with_capacity(512 + image.owner.len());
     put_id(&mut out, image.applied.as_ref());

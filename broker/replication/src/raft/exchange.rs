@@ -1,13 +1,12 @@
-//! Where messages of other brokers' replicas arrive, and find the group they are for.
+//! Routes the Raft messages from other brokers to this broker's groups.
 //!
-//! Invariant: a message reaches a group only if it is meant for this disk's replica of it, and
-//! comes from the same generation. After a forced recovery, replicas from before and after it
-//! exchange neither votes nor acknowledgements. If a group is not open (yet, or any more), the
-//! sender is told so and tries again.
-//! A group without timers of its own gives candidates no vote while this broker hears the group's
-//! leader, unless the leader itself hands over to the candidate. Otherwise two brokers that cannot
-//! hear each other would depose each other for ever.
-//! Not here: bytes and sockets, and who may connect at all (`peers`).
+//! A message reaches a group only if it is addressed to this disk's replica and has the same
+//! generation. So replicas from before and after a forced recovery exchange neither votes nor
+//! acknowledgements. If the group is not open, the sender gets an error and retries.
+//!
+//! A group without Raft timers refuses to vote while this broker receives heartbeats from the
+//! group's leader, unless that leader is transferring its leadership to the candidate. Otherwise
+//! two brokers that cannot reach each other would depose each other for ever.
 
 use super::candidacy::{Candidacy, FENCED, Vetted};
 use super::catch_up::{CatchUpReceiver, CreditUse, ReceiverLimits};
@@ -41,7 +40,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 /// The refusal of a message for a replica that this broker has not opened. Senders recognize the text.
 pub(super) const NOT_OPEN: &str = "the group is not open here";
 
-/// Whether a disk's broker has been heard a moment ago.
+/// Returns whether a heartbeat has recently arrived from a disk's broker.
 pub type Hears = Arc<dyn Fn(DiskId) -> bool + Send + Sync>;
 
 /// Whether this process was paused until a moment ago.
@@ -56,7 +55,7 @@ pub(super) struct Registration {
     pub client_data: bool,
 }
 
-/// This broker's open groups.
+/// Delivers messages to this broker's open groups, and holds the state that the groups share.
 #[derive(Clone)]
 pub struct Exchange {
     groups: Arc<RwLock<HashMap<LogKey, Arc<GroupEndpoint>>>>,
@@ -121,7 +120,7 @@ impl Exchange {
         }
     }
 
-    /// A disk's ping says that it is neither full nor slow.
+    /// A peer's heartbeat reports that its disk is neither full nor slow.
     pub fn keeps_up(&self, disk: DiskId) {
         self.full.on_healthy(disk);
     }
@@ -170,7 +169,7 @@ impl Exchange {
         self.groups.write().remove(key);
     }
 
-    /// Hands a message to its group; the answer is a message too.
+    /// Delivers a message to its group, and returns the response.
     pub fn deliver(&self, message: GroupMessage) -> BoxFuture<'static, Kind> {
         match self.find(message) {
             Ok((member, kind)) => member.receive(kind),
@@ -257,7 +256,7 @@ struct GroupEndpoint {
 }
 
 impl GroupEndpoint {
-    /// Why a candidate gets no vote here.
+    /// Why this replica refuses to vote for the candidate, if it does.
     fn refusal(&self, request: &rpc::VoteRequest) -> Option<String> {
         if let Some(obstacle) = self.candidacy.obstacle() {
             return Some(obstacle.into());
@@ -375,7 +374,8 @@ impl GroupEndpoint {
         Some(Box::new(credit))
     }
 
-    /// Whether an entry is here: a new leader sends some again until it knows what each replica has.
+    /// Whether the log has an entry. A new leader resends some entries until it knows what each
+    /// replica has.
     fn holds(&self, id: rpc::LogId) -> bool {
         let (log, id) = (&self.candidacy.log, wire::entry_id_in(id));
         let bounds = log.bounds();
@@ -458,7 +458,7 @@ fn credit_response(status: Status) -> rpc::CreditResponse {
     }
 }
 
-/// A snapshot that has files is of use only with them.
+/// Checks that the snapshot's files have arrived, if it needs any.
 fn check_files(inbox: &Inbox, request: &rpc::SnapshotRequest) -> Result<(), String> {
     let travelling = Travelling::decode(&request.state).map_err(|e| e.to_string())?;
     let last = request.last.filter(|_| travelling.with_files);

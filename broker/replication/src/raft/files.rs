@@ -1,11 +1,11 @@
-//! The files of a snapshot on their way from a leader to a replica that needs them.
+//! Transfers the segment files of a snapshot from a leader to a replica.
 //!
-//! Promise: a leader offers what it has, and sends the pieces from where the replica wants them; so a
-//! copy that was interrupted goes on where it was, if the offer is the same. Nothing is installed before all
-//! of it is there, durable, and equal to what was offered.
-//! Invariant: an inbox holds the files of one snapshot at most, and deletes them if nothing comes
-//! for a while.
-//! Not here: the files themselves (storage), and when a snapshot is sent (openraft).
+//! The leader offers its files, and the replica responds with the position that it needs next. So
+//! an interrupted transfer resumes where it stopped, if the offer is the same. Nothing is installed
+//! until all files have arrived, are durable, and match the offer.
+//!
+//! A [`SnapshotReceiver`] holds the files of one snapshot at most, and deletes them if the transfer
+//! stalls. openraft decides when a snapshot is sent.
 
 use super::catch_up::{CatchUpSender, CreditOutcome, PacingError, UNLIMITED_CREDIT};
 use super::types::CallError;
@@ -24,16 +24,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Bytes of one piece: what one append may carry.
+/// The size of a chunk, which equals the size limit of an append.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// A piece is cut to the credit, but not below this size.
+/// A chunk is shortened to fit the credit, but not below this size.
 const PIECE_BYTES_MIN: u64 = 64 << 10;
 
-/// With as much credit as a broker grants by default.
+/// Enough chunks to use the credit that a broker grants by default.
 const PIECES_IN_FLIGHT_MAX: usize = 8;
 
-/// A copy that was begun and makes no progress for this long is thrown away.
+/// A transfer that makes no progress for this long is discarded.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Why files were not sent.
@@ -55,16 +55,17 @@ pub(super) enum SendError {
 
 struct InFlightPiece<'a> {
     at: Want,
-    /// What the replica wants next if it takes the piece.
+    /// The position that the replica needs next if it accepts this chunk.
     next: Option<Want>,
     response: BoxFuture<'a, Result<Kind, CallError>>,
 }
 
-/// Sends the files below a snapshot's last entry, if there are any. True if the replica has them by
-/// now.
+/// Sends the files up to a snapshot's last entry. Returns false if there are none, and true once
+/// the replica has them.
 ///
-/// `call` asks the replica, in the order of the calls. A replica ignores a piece that overtakes another. The copy then goes on
-/// from where it says, one piece at a time.
+/// `call` must send its requests in the order of the calls. A replica ignores a chunk that
+/// overtakes another. The transfer then continues from the position that the replica reports, one
+/// chunk at a time.
 pub(super) async fn send<'a>(
     log: Log,
     upto: EntryId,
@@ -117,7 +118,8 @@ pub(super) async fn send<'a>(
         else {
             return Err(PacingError::NoSpace.into());
         };
-        // Builds without credit write concurrent pieces in any order, and nothing would limit the bytes in flight.
+        // Builds without credit write concurrent chunks in any order, and nothing would limit the
+        // bytes in flight.
         if credit == UNLIMITED_CREDIT {
             window = 1;
         }
@@ -178,12 +180,12 @@ struct Begun {
     touched: Instant,
 }
 
-/// Where the files of a snapshot arrive. Clones share it.
+/// Receives the files of a snapshot. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Inbox {
     log: Log,
     begun: Arc<Mutex<Option<Begun>>>,
-    /// A fair lock, so that pieces are written in the order of their arrival.
+    /// A fair lock, so that chunks are written in the order of their arrival.
     writing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -200,12 +202,12 @@ impl Inbox {
         &self.log
     }
 
-    /// Accepts an offer, or goes on with it. Returns what it wants next.
+    /// Starts or resumes a transfer. Returns the position that it needs next.
     pub async fn receive_offer(self, offer: rpc::FilesOffer) -> Result<rpc::FilesWanted, String> {
         self.in_turn(move |inbox| inbox.offered(&offer)).await
     }
 
-    /// Takes a piece. Returns what it wants next.
+    /// Writes a chunk. Returns the position that it needs next.
     pub async fn receive(self, piece: rpc::FilesPiece) -> Result<rpc::FilesWanted, String> {
         self.in_turn(move |inbox| inbox.write(&piece)).await
     }
@@ -259,15 +261,15 @@ impl Inbox {
         Ok(wanted_out(held.as_ref()))
     }
 
-    /// Whether a snapshot up to an entry is of no use here without its files.
+    /// Whether installing a snapshot up to this entry requires its files.
     pub fn needs(&self, upto: EntryId) -> Result<bool, ReadError> {
         self.log.is_replaced_by(upto)
     }
 
     /// Whether all files of a snapshot are here.
     pub fn has(&self, upto: EntryId) -> bool {
-        // If the lock is taken, a piece is being written, which may take a while: the files are not
-        // complete yet.
+        // If the lock is taken, a chunk is being written, so the files are not complete. Do not
+        // wait, because the write may be slow.
         let begun = self.begun.try_lock();
         begun.is_some_and(|begun| is_whole(begun.as_ref(), upto))
     }
@@ -279,7 +281,7 @@ impl Inbox {
         begun.take_if(|_| whole).map(|b| b.files)
     }
 
-    /// Keeps a copy whose leader is waiting for credit.
+    /// Keeps a transfer alive while its leader waits for credit.
     pub fn touch(&self) {
         if let Some(begun) = self
             .begun
@@ -291,9 +293,9 @@ impl Inbox {
         }
     }
 
-    /// Throws away a copy that makes no progress.
+    /// Discards a transfer that makes no progress.
     pub fn sweep(&self) {
-        // If the lock is taken, a piece is being written, so the copy goes on.
+        // If the lock is taken, a chunk is being written, so the transfer is making progress.
         if let Some(mut begun) = self.begun.try_lock() {
             begun.take_if(|b| b.touched.elapsed() > PATIENCE);
         }
@@ -309,11 +311,11 @@ fn wanted_out(begun: Option<&Begun>) -> rpc::FilesWanted {
     rpc::FilesWanted { next }
 }
 
-/// A snapshot as it travels: `version u8 | its files count u8 | offset of the first entry behind it i64 | the
-/// owner's state`. All numbers are big-endian.
+/// A snapshot's payload as it is sent: `version u8 | has files u8 | next offset i64 | the state
+/// machine's state`. All numbers are big-endian.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Travelling {
-    /// Its files were sent before it.
+    /// The snapshot's files were sent before it.
     pub with_files: bool,
     pub next_offset: i64,
     pub state: Bytes,

@@ -1,4 +1,5 @@
-//! A snapshot's files over a link with delay: how many pieces are in flight, and what happens if they overtake each other.
+//! Snapshot transfers over a link with delay: how many chunks are in flight, and what happens if
+//! they overtake each other.
 
 use super::catch_up::{CatchUpSender, ReplicaLink};
 use super::files::{Inbox, SendError, send};
@@ -75,8 +76,8 @@ fn log_with(entries: u64) -> (Disk, Log) {
     (disk, log)
 }
 
-/// Copies a log. `delay_ms` gives each piece's time on the link by its number, or `None` if the replica is to ignore it.
-/// Returns the pieces sent, and the most that were in flight.
+/// Copies a log. `delay_ms` gives each chunk's time on the link by its number, or `None` if the
+/// replica is to ignore it. Returns the number of chunks sent, and the most that were in flight.
 async fn copy(
     uses_credit: bool,
     delay_ms: impl Fn(usize) -> Option<u64>,

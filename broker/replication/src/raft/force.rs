@@ -1,13 +1,15 @@
-//! A group that has lost its majority for good goes on with what one replica has.
+//! Forced recovery: a group that has permanently lost its majority continues from one replica's
+//! log.
 //!
-//! Promise: on return the replica's disk says that this replica is the group's only voter, in a
-//! later term than any it knows of, and everything that its log holds is kept. When the group is
-//! opened again, it elects this replica and commits the whole log, even entries that were never
-//! acknowledged.
-//! Invariant: the group is closed here. A crash at any point leaves a log with which this can be done
-//! again: first the vote, as if this replica had been elected alone, then the entry that says so.
-//! Not here: whether it may be done. It breaks Raft's promises for what only the other replicas
-//! had. So the metadata decides it once, and counts a new generation from then on
+//! Afterwards the replica's disk records it as the group's only voter, in a later term than any it
+//! knows, and its whole log is kept. When the group is opened again, it elects this replica and
+//! commits the whole log, including entries that were never acknowledged.
+//!
+//! The group must be closed. The vote is written first, as if this replica had been elected alone,
+//! and then the membership entry, so the operation can be repeated after a crash at any point.
+//!
+//! This breaks Raft's guarantees for entries that only the other replicas had. So the decision is
+//! made once in the metadata, which then starts a new generation
 //! (`logd_cluster::replicas::generations`).
 
 use super::codec::{
@@ -37,8 +39,8 @@ pub enum ForceError {
     Illegal(DiskId, String),
 }
 
-/// Makes this replica the only voter of its group. Returns the term in which it says so, which is
-/// at least `least`.
+/// Makes this replica the only voter of its group. Returns the term of the new membership entry,
+/// which is at least `min_term`.
 ///
 /// # Errors
 /// If the log is empty, or cannot be written.
@@ -46,7 +48,7 @@ pub async fn force_alone(log: &Log, me: DiskId, least: u64) -> Result<u64, Force
     force_alone_saying(log, me, least, None).await
 }
 
-/// As [`force_alone`], with a first entry of the new term that says something to the group's owner.
+/// As [`force_single_voter`], and appends `first` for the state machine after the membership entry.
 ///
 /// # Errors
 /// As [`force_alone`].
@@ -103,8 +105,8 @@ fn only_voter(me: DiskId) -> Result<Membership, ForceError> {
         .map_err(|e| ForceError::Illegal(me, e.to_string()))
 }
 
-/// Replaces a closed group's log with a snapshot that has the owner's `state` and continues at `next_offset`. With `files`,
-/// the log must be empty. [`force_alone`] has to follow.
+/// Replaces a closed group's log with a snapshot that has the state machine's `state` and continues
+/// at `next_offset`. With `files`, the log must be empty. [`force_single_voter`] must follow.
 ///
 /// # Errors
 /// If the log cannot be written.
@@ -136,11 +138,10 @@ pub async fn replace_log(
     Ok(durable(|done| install(done).map_err(io::Error::other)).await?)
 }
 
-/// Entries that are looked at in one go.
 const LOOKED_AT: u64 = 1_000;
 
-/// The voters that a closed group's log names last, committed or not; two sets while they change.
-/// Reads every entry.
+/// The voters in the last membership of a closed group's log, committed or not. A joint
+/// configuration has two sets. This reads every entry.
 ///
 /// # Errors
 /// If what the log holds cannot be read, or does not decode.
@@ -211,7 +212,7 @@ mod tests {
         (disk, log)
     }
 
-    /// The disk works until this is over; without power, what waits for it fails.
+    /// Drives the disk until `work` completes. After a power loss, pending operations fail.
     async fn pumped<T>(disk: &Disk, work: impl Future<Output = T>) -> T {
         let pumping = async {
             loop {
@@ -261,7 +262,7 @@ mod tests {
             if let Ok(term) = &forced {
                 assert_eq!((after.term, after.index), (*term, 10), "it said so");
             }
-            // Nobody has noted that it was done, so it is done again.
+            // Nothing records that it was done, so it is repeated.
             let term = pumped(&disk, force_alone(&log, ME, LEAST)).await.unwrap();
             let last = last_of(&log);
             assert!(term >= LEAST && (last.term, last.index) == (term, after.index + 1));
@@ -284,8 +285,8 @@ mod tests {
         assert!(matches!(forced, Err(ForceError::Empty)));
     }
 
-    /// Whether a replica leads whose log says that it is the only voter, if its generation began in
-    /// term `begins`.
+    /// Whether a replica whose log names it as the only voter becomes the leader, if its generation
+    /// began in `recovery_term`.
     async fn leads(log: &Log, begins: u64) -> bool {
         let spec = GroupSpec {
             name: "alone".into(),

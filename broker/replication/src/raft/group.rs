@@ -1,4 +1,4 @@
-//! A handle to one group: open it, propose to it, see who leads it, compact it, close it.
+//! The handle to one Raft group: opening, proposing, compacting and closing.
 
 use super::exchange::{Exchange, Registration};
 use super::handle::RaftHandle;
@@ -29,12 +29,12 @@ use std::time::Duration;
 /// A century.
 const NEVER_MS: u64 = 100 * 365 * 24 * 3_600_000;
 
-/// How a group reaches its peers, and they it.
+/// The connections between a group and its peers.
 #[derive(Clone)]
 pub struct Links {
     pub transport: Arc<dyn Transport>,
     pub exchange: Exchange,
-    /// The rate for what is sent to replicas that do not vote.
+    /// Limits the rate of replication to learners.
     pub throttle: Throttle,
 }
 
@@ -43,8 +43,8 @@ pub struct GroupSpec {
     /// Named in logs and in openraft's own traces.
     pub name: String,
     pub replica: DiskId,
-    /// The voters the group is born with, if this replica is to found it; used only if its log is
-    /// empty. A replica that founds nothing waits for a leader to write to it.
+    /// The initial voters, if this replica bootstraps the group. They are used only if its log is
+    /// empty. Any other replica waits for a leader to contact it.
     pub founders: Option<BTreeSet<DiskId>>,
     pub stamp: Stamp,
     pub timers: Timers,
@@ -55,7 +55,7 @@ pub struct GroupSpec {
     /// The term of the last forced recovery or failover; 0 for none. A replica votes only once it holds
     /// an entry of that term: earlier ones name voters that no longer count.
     pub begins: u64,
-    /// Its entries are clients' records: a full disk takes none.
+    /// The entries are clients' records, which a full disk rejects.
     pub client_data: bool,
     pub links: Links,
     pub on_role: OnRole,
@@ -72,7 +72,7 @@ pub enum OpenError {
     Raft { group: String, why: String },
 }
 
-/// One replicated log. Dropping it does not stop it: see [`Group::close`].
+/// One replicated log. Dropping the handle does not stop the group: see [`RaftGroup::close`].
 pub struct Group<A: Apply> {
     name: String,
     pub(super) replica: DiskId,
@@ -99,7 +99,8 @@ impl<A: Apply> std::fmt::Debug for Group<A> {
 }
 
 impl<A: Apply> Group<A> {
-    /// Opens the group on its log, founding it if the log is empty, and starts an election if it is alone.
+    /// Opens the group on its log. Bootstraps it if the log is empty and the spec has voters, and
+    /// starts an election if this replica is the only voter.
     ///
     /// # Errors
     /// If its log or captured state cannot be read, or openraft refuses to start on them.
@@ -189,10 +190,10 @@ impl<A: Apply> Group<A> {
         Ok(group)
     }
 
-    /// Founds a group whose founder is gone and has not done it.
+    /// Bootstraps the group in place of the replica that should have, which is down.
     ///
     /// # Errors
-    /// If the group is founded already, or its core has ended.
+    /// If the group is initialized already, or its core has ended.
     pub fn found_late(
         &self,
         founders: BTreeSet<DiskId>,
@@ -212,7 +213,8 @@ impl<A: Apply> Group<A> {
         self.role.is_serving()
     }
 
-    /// A disk has restarted, or says itself that it does not lead this group any more.
+    /// Records that a replica no longer leads: its broker has restarted, or has reported that
+    /// itself.
     pub fn abandoned_by(&self, leader: DiskId) {
         self.role.abandoned_by(leader);
     }
@@ -222,7 +224,7 @@ impl<A: Apply> Group<A> {
         self.role.raise_floor(index);
     }
 
-    /// A disk says itself that it leads a term.
+    /// Records a replica's own report that it leads in `term`.
     pub fn leads_after_all(&self, leader: DiskId, term: u64) {
         self.role.leads_after_all(leader, term);
     }
@@ -274,7 +276,8 @@ impl<A: Apply> Group<A> {
         }
     }
 
-    /// Hands an entry to the leader's queue; returns when it is queued, so calls in order append in order.
+    /// Queues an entry at the leader. Returns once it is queued, so consecutive calls append in
+    /// order.
     ///
     /// # Errors
     /// [`ProposeError::Stopped`] if the group's core has ended.
@@ -301,12 +304,12 @@ impl<A: Apply> Group<A> {
         self.delays_commits.store(false, Ordering::Relaxed);
     }
 
-    /// Looks at the owner under the lock that applies entries: be quick.
+    /// Reads the state machine under the lock that applies entries, so `f` must be quick.
     pub fn with_owner<T>(&self, f: impl FnOnce(&A) -> T) -> T {
         self.owner.with(f)
     }
 
-    /// Moves the snapshot to the owner's snapshot point and drops the log below it.
+    /// Moves the snapshot to the state machine's snapshot point, and purges the log below it.
     ///
     /// # Errors
     /// [`ProposeError::Stopped`] if the group's core has ended.
@@ -330,9 +333,9 @@ impl<A: Apply> Group<A> {
                 .purge_log(point.index)
                 .await
                 .map_err(stopped)?;
-            // A purge only takes entries that are in the log's files by then, and openraft asks for it
-            // once, so this asks again. It does not wait: on a full disk it is the caller that frees space,
-            // and the next round looks again.
+            // A purge removes only the entries that have reached the log's files, and openraft
+            // requests it only once, so repeat it here. Do not wait: on a full disk it is the
+            // caller that frees space, and the next round checks again.
             let purged = self.raft.metrics().borrow_watched().purged;
             let log = self.machine.log();
             let Some(upto) = purged.as_ref().map(entry_id).filter(|upto| {
@@ -346,14 +349,14 @@ impl<A: Apply> Group<A> {
         })
     }
 
-    /// Whether the log has no entry of earlier terms left: a replica that is sent it begins with a
+    /// Whether the log has no entries of earlier terms left, so that a new replica starts from a
     /// snapshot.
     pub fn begins_with(&self, term: u64) -> bool {
         let purged = self.machine.log().bounds().purged;
         term == 0 || purged.is_some_and(|id| id.term >= term)
     }
 
-    /// Where the snapshot and the log stand, for whoever waits for them to move.
+    /// Describes the positions of the snapshot and of the purge, for diagnostics.
     pub fn cut(&self) -> String {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -380,7 +383,7 @@ impl<A: Apply> Group<A> {
             .map(ToString::to_string)
     }
 
-    /// Stops the group's tasks. Proposals still queued get no answer.
+    /// Stops the group's tasks. Proposals that are still queued get no result.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.exchange.close(&self.key);
@@ -391,13 +394,13 @@ impl<A: Apply> Group<A> {
     }
 }
 
-/// Writes the first membership and asks the others for their votes. Two founders that both do so
-/// write the same entry, and one of them is elected.
+/// Writes the first membership entry and starts an election. If two replicas both do so, they write
+/// the same entry, and one of them is elected.
 async fn initialize(
     raft: &Raft<TypeConfig, Machine>,
     founders: BTreeSet<DiskId>,
 ) -> Result<(), String> {
-    // Replicas' addresses change with time, and are known from the cluster's state.
+    // Addresses can change, so they come from the cluster metadata and are not stored here.
     let nodes: BTreeMap<_, _> = founders
         .into_iter()
         .map(|id| (id, BasicNode::default()))
@@ -424,8 +427,8 @@ fn start_core(
             Timers::Own => raft.run(),
             Timers::None => spec.links.exchange.scheduler.enter(|| raft.run()),
         }
-        // openraft's core says nothing about the group before it has run once, not even that it is
-        // alone.
+        // Until openraft's core has run once, its metrics are empty and do not even show that this
+        // replica is the only voter.
         let up = raft.with_raft_state(|_| ()).await;
         up.map_err(|e| e.to_string())?;
         Ok(raft)

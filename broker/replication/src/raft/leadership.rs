@@ -1,10 +1,11 @@
-//! Taking and giving leadership of a group whose leader is watched from outside.
+//! Elections and leadership transfers, for groups whose leader is monitored from outside.
 //!
-//! Without ticks nobody inside a group notices that its leader is gone. Whoever watches the brokers
-//! calls [`Group::take_over`] on the replica with the longest log.
-//! Invariant: a broker that hears a group's leader votes for nobody else (see `exchange`), so an
-//! election needs a majority that lost the leader, whatever a single broker believes.
-//! Not here: who is dead, and who should lead.
+//! A group without Raft timers does not notice that its leader is gone. The cluster's election
+//! task, which uses the failure detector, calls [`RaftGroup::campaign`] on the replica with the
+//! longest log.
+//!
+//! A broker that receives the leader's heartbeats votes for no other replica (see `router`). So an
+//! election needs a majority that has lost the leader, whatever a single broker believes.
 
 use super::group::Group;
 use super::proposal::ProposeError;
@@ -21,33 +22,33 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long a hand-over may take before the leader steps down.
+/// How long a leadership transfer may take before the leader steps down.
 const HAND_OVER: Duration = Duration::from_secs(2);
 
-/// How long a full replica that lacks entries may take to have them after all.
+/// How long a transfer waits for a successor that lacks entries because its disk was full.
 const FULL_SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 
-/// A leader that could not step down yet tries again after this.
+/// The interval between a leader's attempts to step down.
 const STEP_DOWN_AGAIN: Duration = Duration::from_millis(100);
 
-/// How long the caller of a failed hand-over waits for the next term.
+/// How long the caller of a failed transfer waits for the next term.
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a majority may take to say that it follows this leader.
+/// How long a majority may take to confirm this leader.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time limit for rare proposals. Their callers go from group to group: a group that has lost
-/// its majority must not hold up the others.
+/// The timeout of occasional proposals. Their callers visit groups in turn, so a group without a
+/// majority must not hold up the others.
 const SELDOM_PATIENCE: Duration = Duration::from_secs(10);
 
-/// What a replica can say about the leadership of its group.
+/// What a replica knows about its group's leadership, and its own fitness for an election.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Outlook {
-    /// It votes. A replica that has never been written to does not know.
+    /// The replica is a voter. False if no leader has contacted it yet.
     pub votes: bool,
-    /// The leader it knows of, in `term`; not one that is known to have stopped leading.
+    /// The leader of `term`, unless it is known to have stopped leading.
     pub leader: Option<DiskId>,
-    /// It leads itself.
+    /// This replica is the leader.
     pub leads: bool,
     pub term: u64,
     /// Term and index of its last entry.
@@ -94,7 +95,8 @@ impl<A: Apply> Group<A> {
         let votes = !matches!(metrics.state, ServerState::Learner | ServerState::Shutdown);
         Outlook {
             votes: votes && self.role.may_vote(last) && !self.role.is_fenced(),
-            // Our own old vote does not make us leader again: leadership is not restored.
+            // A restart does not restore leadership, so an old vote for this replica does not make
+            // it the leader.
             leader: role.leader.filter(|l| *l != metrics.id || leads),
             leads,
             term: role.term,
@@ -114,7 +116,7 @@ impl<A: Apply> Group<A> {
             .is_only_voter(&metrics.membership_config, self.replica)
     }
 
-    /// The voters; two sets while they change: an election takes a majority of each.
+    /// The voters. A joint configuration has two sets, and an election needs a majority of each.
     pub fn electorates(&self) -> Vec<BTreeSet<DiskId>> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -136,7 +138,7 @@ impl<A: Apply> Group<A> {
             .has_majority(&metrics.membership_config, passes)
     }
 
-    /// Whether records could not be committed now, as a majority of the voters has no room for them.
+    /// Whether records cannot be committed now, because too many voters have full disks.
     pub fn lacks_room(&self) -> bool {
         let full = &self.exchange.full;
         !full.is_empty() && !self.has_majority(|voter| !full.contains(voter))
@@ -176,30 +178,30 @@ impl<A: Apply> Group<A> {
             && matches!(flushed.await, Ok(Ok(())))
     }
 
-    /// Asks for the votes of a group that has no leader any more.
+    /// Starts an election in a group that has lost its leader.
     ///
     /// # Errors
     /// If the group's core has ended.
     pub async fn take_over(&self) -> Result<(), ProposeError> {
         let vote = self.raft.metrics().borrow_watched().vote;
         if self.is_fresh() || vote.leader_id.voted_for == self.replica {
-            // A transfer must come from a leader, and here there is none to name: nothing was
-            // flushed in this process yet, or the last vote was for this replica itself, which has
-            // restarted or has not won.
+            // A transfer must name the leader that it comes from, and there is none here. Either
+            // nothing was flushed in this process yet, or the last vote was for this replica, which
+            // has restarted or lost.
             return self.raft.trigger().elect(false).await.map_err(stopped);
         }
         let transfer = TransferLeaderRequest::new(vote, self.replica, None);
         let taken = self.raft.handle_transfer_leader(transfer).await;
         match taken.map_err(stopped)? {
             Ok(()) => Ok(()),
-            // Somebody was elected meanwhile, or our own vote is on its way to the disk.
+            // Another replica was elected meanwhile, or this replica's vote is still being flushed.
             Err(error) => Err(ProposeError::ChangeRefused(error.to_string())),
         }
     }
 
-    /// Hands leadership to a voter that has caught up, and waits until another replica leads. If
-    /// none does in time, this one steps down, even if the caller is gone: a leader that is handing
-    /// over accepts no proposals, and openraft cannot take the hand-over back.
+    /// Transfers leadership to a voter that has caught up, and waits until another replica leads.
+    /// If none does in time, this one steps down, even if the caller is gone: a transferring leader
+    /// accepts no proposals, and openraft cannot cancel a transfer.
     ///
     /// # Errors
     /// If the group's core has ended, or leadership has not moved.
@@ -282,11 +284,11 @@ impl<A: Apply> Group<A> {
         self.raft.trigger().heartbeat().await.map_err(stopped)
     }
 
-    /// Makes a rare proposal, and waits for its outcome.
+    /// Proposes an occasional entry after confirming the leadership, and waits for the result.
     ///
     /// # Errors
-    /// As [`Group::propose`] and its answer; also if no majority follows this replica, or commits
-    /// the entry in time.
+    /// As [`RaftGroup::propose`] and its result. Also if no majority confirms this leader, or
+    /// commits the entry in time.
     pub async fn propose_seldom(&self, proposal: Proposal) -> Result<Outcome, ProposeError> {
         self.check_majority().await?;
         let done = async { self.propose(proposal).await?.await };

@@ -1,9 +1,10 @@
 //! A group's log and vote on the shared disk.
 //!
-//! Promise: entries are readable when `append` returns and durable when its callback fires; a vote
-//! is durable, and so is every entry appended before it, when `save_vote` returns. Base offsets are
-//! given here, serially per group, from the entry before: every replica derives the same number.
-//! Not here: what is in a payload (the owner's [`Stamp`] patches it), and waiting for a disk.
+//! Entries are readable when `append` returns, and durable when its callback fires. When
+//! `save_vote` returns, the vote and all earlier entries are durable.
+//!
+//! Each entry's base offset is assigned here from the previous entry, so every replica derives the
+//! same one. Payloads are opaque: the group's [`Stamp`] patches the offset into them.
 
 use super::codec::{decode_membership, decode_vote, encode_membership, encode_vote};
 use super::role::RoleCell;
@@ -28,7 +29,8 @@ use std::time::Instant;
 pub(super) const BLANK: u8 = 0;
 pub(super) const MEMBERSHIP: u8 = 1;
 
-/// Bytes of one answer to replication: large enough for one full batch, small enough for a frame between brokers.
+/// The most bytes of one read for replication: enough for a full batch, and small enough for one
+/// frame between brokers.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 pub(super) static REPLICATION_READS: ReadThreads = ReadThreads::new();
@@ -117,7 +119,7 @@ impl LogStore {
         })
     }
 
-    /// Entries from memory at once; from a disk on a thread that may block.
+    /// Reads entries from memory directly, or from the disk on the blocking pool.
     async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<RaftEntry>> {
         let read = move |log: &Log| -> io::Result<Vec<RaftEntry>> {
             let stored = log.entries(from, to, max_bytes).map_err(io::Error::other)?;
@@ -222,10 +224,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         )
     }
 
-    /// A replication may begin with outdated orders: those of a former leader, or those that a
-    /// snapshot has replaced. Its entries may be purged by then. That must not be reported as a
-    /// failure of the disk, which would end the group. With nothing to send, the replication finds
-    /// out by itself (see `network`).
+    /// A replication task may start with outdated instructions, from a former term or from before a
+    /// snapshot, and its entries may be purged by then. Reporting that as a storage error would
+    /// stop the group. With no entries to send, the task detects the purge itself (see `network`).
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
@@ -315,7 +316,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let keep = last_log_id.map(|id| id.index());
-        // The truncation reads these rows under the log's lock.
+        // The truncation reads these index entries under the log's lock.
         if let Some(index) = keep.filter(|index| !self.log.are_rows_cached(*index)) {
             let log = self.log.clone();
             Box::pin(REPLICATION_READS.run(move || log.prefetch_rows(index))).await?;

@@ -1,8 +1,8 @@
-//! Who is in a group: look, take in, promote, let go.
+//! Membership changes: adding learners, changing the voters, and removing learners.
 //!
-//! Invariant: a change is asked for only when none is under way; openraft refuses a second one. A new
-//! replica comes as a learner, which is written to and does not vote.
-//! Not here: who should be in it (`cluster`).
+//! Only one change may be in progress, because openraft refuses a second one. A new replica joins
+//! as a learner, which receives entries and does not vote. `cluster` decides who the members should
+//! be.
 
 use super::group::Group;
 use super::progress::Members;

@@ -1,11 +1,12 @@
-//! The only place that uses openraft: one [`Group`] is one replicated log with a state machine on
-//! top.
+//! Raft groups, and the only module that uses openraft. A [`RaftGroup`] is one replicated log with
+//! a state machine.
 //!
-//! Promise: an entry handed to [`Apply::apply`] is durable on a majority, is never taken back, and
-//! is handed over exactly once per process, in index order, on one task. Entries are proposed in the
-//! order of the calls to [`Group::propose`].
-//! Not here: topics, offsets' meaning, sequences (see `partition`), what a metadata command says
-//! (see `cluster`), and the bytes on disk (see `logd_storage`).
+//! An entry that is passed to [`StateMachine::apply`] is durable on a majority and is never
+//! reverted. Each entry is applied exactly once per process, in index order, on one task. Entries
+//! are proposed in the order of the calls to [`RaftGroup::propose`].
+//!
+//! This module does not interpret entries. `partition` and `cluster` implement the state machines,
+//! and `logd_storage` stores the logs.
 
 mod candidacy;
 mod catch_up;

@@ -1,4 +1,5 @@
-//! Bugs that a simulation can plant, to see that it would find them: none without the feature `mutants`.
+//! Bugs that the simulation can inject, to check that it detects them. They exist only with the
+//! feature `mutants`.
 
 use std::cell::Cell;
 

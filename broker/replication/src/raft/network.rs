@@ -1,11 +1,11 @@
-//! The way to a group's other replicas, as openraft calls it.
+//! openraft's network traits, implemented over a [`Transport`].
 //!
-//! Invariant: every call has a deadline, and an answer that does not fit the question fails the
-//! call. An append waits longer than openraft would have it: the transport fails it when the peer
-//! is gone, and a slow disk must not make the leader send everything again.
-//! Appends are sent ahead of their responses (see `pipeline`).
-//! A large entry's payload goes ahead of its append (see `parcels`).
-//! Not here: connections (whoever implements [`Transport`]).
+//! Every call has a timeout, and a response of the wrong kind fails the call. Appends have a longer
+//! timeout than openraft suggests: the transport fails them when the peer is gone, and a slow disk
+//! must not make the leader resend everything.
+//!
+//! Appends are pipelined (see `pipeline`), and a large entry's payload is sent ahead of its append
+//! (see `entry_chunks`).
 
 mod peer;
 mod stream;

@@ -1,11 +1,10 @@
-//! Large entries on their way to a replica: the payload goes ahead of the append, piece by piece.
+//! Sends the payload of a large entry in chunks, ahead of its append.
 //!
-//! Promise: no message carries more than a piece of a large entry, and each piece goes when the one
-//! before has arrived, so that other messages to the same broker come between. If an append is sent
-//! again, the pieces that have arrived are not.
-//! Invariant: payloads that wait for their appends are bounded over all groups of a broker, and are
-//! thrown away when no more of them comes.
-//! Not here: appends (`network`, `exchange`), and the files of snapshots (`files`).
+//! Each chunk is sent only after the previous one has arrived, so other messages to the same broker
+//! can pass in between. If an append is retried, the chunks that have arrived are not sent again.
+//!
+//! The payloads that wait for their appends share one memory budget for all groups of a broker, and
+//! are discarded if no more chunks arrive.
 
 use super::types::CallError;
 use super::wire::entry_id_in;
@@ -21,22 +20,22 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Bytes of one piece: what one append may carry.
+/// The size of a chunk, which equals the size limit of an append.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// A payload up to this size goes with its append, as small ones do.
+/// A payload up to this size is sent inside its append.
 pub(crate) const TOGETHER_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes of payloads that a broker holds at most: the largest entry, or several smaller ones.
+/// The memory budget for a broker's waiting payloads: the largest entry, or several smaller ones.
 const ROOM_BYTES: usize = PAYLOAD_BYTES_MAX;
 
-/// The room is given out in units of this many bytes.
+/// The budget is counted in units of this many bytes.
 const UNIT_BYTES: usize = 1 << 10;
 
-/// How long an entry waits for others to make room. Less than its first piece's patience.
+/// How long an entry waits for the budget. It is shorter than the timeout of its first chunk.
 const ROOM_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A payload of which nothing more came for this long is thrown away.
+/// A payload that gets no further chunk for this long is discarded.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(15);
 
 /// Why an entry's payload did not arrive.
@@ -48,7 +47,7 @@ pub(super) enum SendError {
     Unexpected(String),
 }
 
-/// Sends a payload through `call`, which asks the replica; returns when the replica has all of it.
+/// Sends a payload through `call`, and returns when the replica has all of it.
 pub(super) async fn send<'a>(
     entry: rpc::LogId,
     payload: &Bytes,
@@ -93,7 +92,7 @@ pub(super) struct Parcels {
     room: Arc<Semaphore>,
 }
 
-/// The room that entries' payloads take until their append is over.
+/// The budget that an append's payloads hold until the append has completed.
 pub(super) type Room = Vec<OwnedSemaphorePermit>;
 
 impl Default for Parcels {
@@ -106,7 +105,7 @@ impl Default for Parcels {
 }
 
 impl Parcels {
-    /// Takes a piece. Returns how much is here by now.
+    /// Adds a chunk, and returns how many bytes of the payload have arrived.
     pub async fn arrived(
         &self,
         key: LogKey,
@@ -139,8 +138,8 @@ impl Parcels {
         held.get(&key).is_some_and(|p| p.is_of(entry, length))
     }
 
-    /// Waits for room. An earlier payload for the group is thrown away: its leader sends another
-    /// one now.
+    /// Waits for the budget. Discards the group's earlier payload, because its leader is now
+    /// sending another.
     async fn begin(&self, key: LogKey, entry: EntryId, length: usize) -> Result<(), String> {
         self.held.lock().remove(&key);
         let units = length.div_ceil(UNIT_BYTES) as u32;
@@ -150,7 +149,7 @@ impl Parcels {
         let parcel = Parcel {
             entry,
             length,
-            // Memory is taken as it is written to.
+            // The operating system commits these pages only as they are written.
             bytes: BytesMut::with_capacity(length),
             touched: Instant::now(),
             room: room.map_err(|e| e.to_string())?,
@@ -160,7 +159,7 @@ impl Parcels {
         Ok(())
     }
 
-    /// Throws an entry away when no more of it comes.
+    /// Discards the payload once no more chunks arrive.
     async fn forget(self, key: LogKey, entry: EntryId) {
         loop {
             tokio::time::sleep(FORGOTTEN_AFTER).await;
@@ -222,7 +221,7 @@ mod tests {
         }
     }
 
-    /// Sends to these parcels until so many pieces have gone; returns how many went.
+    /// Sends at most `chunks_max` chunks, and returns how many were sent.
     async fn sent(to: &Parcels, key: LogKey, payload: &Bytes, pieces_max: usize) -> usize {
         let pieces = AtomicUsize::new(0);
         let call = |kind| -> BoxFuture<'_, _> {
@@ -255,7 +254,7 @@ mod tests {
         let early = parcels.fill(KEY, &mut append(&payload));
         assert!(early.is_err(), "the entry is not complete yet");
         assert_eq!(sent(&parcels, KEY, &payload, 3).await, 3);
-        // The answer to the first piece says how much is there already.
+        // The response to the first chunk says how much has arrived already.
         assert_eq!(sent(&parcels, KEY, &payload, 9).await, 2);
         let mut whole = append(&payload);
         let room = parcels.fill(KEY, &mut whole).unwrap();
@@ -315,7 +314,7 @@ mod tests {
             assert!(refused.is_err(), "{position} of {length}");
         }
         parcels.arrived(KEY, piece(0, 10)).await.unwrap();
-        // A piece that went before, or one from beyond what is here, changes nothing.
+        // A repeated chunk, or one beyond the received bytes, changes nothing.
         for position in [0, 6] {
             let arrived = parcels.arrived(KEY, piece(position, 10)).await.unwrap();
             assert_eq!(arrived.bytes, 4);

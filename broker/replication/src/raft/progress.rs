@@ -19,11 +19,12 @@ use tokio::time::Instant;
 pub struct Members {
     pub voters: BTreeSet<DiskId>,
     pub learners: BTreeSet<DiskId>,
-    /// A change of voters is between its two halves, or its entry is not committed yet.
+    /// A change of voters is in joint consensus, or its entry is not committed yet.
     pub changing: bool,
     /// The old and the new voters of a committed joint membership; otherwise empty.
     pub joint: Vec<BTreeSet<DiskId>>,
-    /// The last entry of the leader's own log, and of each follower's as far as the leader knows.
+    /// The last index of this replica's own log. `matched` has each follower's, as far as the
+    /// leader knows.
     pub last_index: u64,
     /// The last entry that is applied here.
     pub applied: u64,
@@ -59,7 +60,8 @@ impl Members {
         }
     }
 
-    /// As [`Members::named_at`]; 0 during a change, when another entry may take its place.
+    /// As [`Members::membership_version`], but 0 during a change, when another entry may take its
+    /// place.
     pub fn settled_at(&self) -> u64 {
         if self.changing { 0 } else { self.named_at }
     }

@@ -18,7 +18,7 @@ use std::time::Instant;
 /// A group without proposals keeps memory for this many at most.
 const IDLE_SLOTS_MAX: usize = 32;
 
-/// Why a proposal was not taken, or is not known to be committed.
+/// Why a proposal was rejected, or is not known to be committed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     #[error("this replica does not lead the group (leader: {leader:?})")]
@@ -36,7 +36,7 @@ pub enum ProposeError {
 /// All that is shared about one proposal, in one allocation.
 #[derive(Debug, Default)]
 struct ResultSlot {
-    /// See [`Refusal`].
+    /// See [`ProposalStatus`].
     verdict: AtomicU8,
     state: Mutex<SlotState>,
 }
@@ -46,7 +46,8 @@ struct SlotState {
     result: Option<Result<Outcome, ProposeError>>,
     aborted: bool,
     waiter: Option<Waker>,
-    /// The proposer's countdown, and any others. Apart, so that the usual case allocates nothing.
+    /// The proposer's countdown. Any others are kept separately, so that the usual case allocates
+    /// nothing.
     countdown: Option<Countdown>,
     more_countdowns: Vec<Countdown>,
 }
@@ -104,8 +105,8 @@ impl ResultSlot {
     }
 }
 
-/// Whether a proposal was refused: it is not in the log, and never will be. Clones share the
-/// answer.
+/// Tells without waiting whether a proposal was applied or rejected. A rejected proposal is not in
+/// the log, and never will be. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct Refusal(Arc<ResultSlot>);
 
@@ -117,7 +118,7 @@ impl Refusal {
         self.0.verdict.load(Ordering::Acquire) == Self::REFUSED
     }
 
-    /// Whether the entry was applied instead. Set just after the owner has seen the entry, and before it sees the next.
+    /// Set just after the state machine has applied the entry, and before it applies the next.
     pub fn was_applied(&self) -> bool {
         self.0.verdict.load(Ordering::Acquire) == Self::APPLIED
     }
@@ -173,8 +174,8 @@ impl UnresolvedProposals {
     }
 }
 
-/// Where a proposal's outcome goes. Unlike openraft's own, it does not mind that nobody waits any
-/// more: a client may go away. If it is dropped unused, the outcome is unknown.
+/// Delivers a proposal's result. Unlike openraft's own responder, it accepts that the proposer may
+/// be gone. If it is dropped unused, the outcome is unknown.
 pub struct Reply<T> {
     refusal: Refusal,
     unresolved: UnresolvedProposals,
@@ -187,7 +188,7 @@ pub(super) type WriteReply = Reply<ClientWriteResult<TypeConfig>>;
 impl<T: Send + 'static> Responder<TypeConfig, T> for Reply<T> {
     fn on_complete(self, result: T) {
         metrics::raft_committed(self.proposed.elapsed());
-        // openraft leaves the type open; what is proposed has this one.
+        // openraft's trait is generic, but proposals always have this result type.
         let Some(written) = (&result as &dyn Any).downcast_ref::<ClientWriteResult<TypeConfig>>()
         else {
             return;
@@ -219,7 +220,7 @@ impl<T> Drop for Reply<T> {
 pub struct Pending(Arc<ResultSlot>);
 
 impl Pending {
-    /// For those who must know of a refusal even if nobody waits here any more.
+    /// A handle that shows a rejection even if this future is no longer polled.
     pub fn refusal(&self) -> Refusal {
         Refusal(self.0.clone())
     }

@@ -13,7 +13,7 @@ const READ_BYTES: usize = 4 << 20;
 /// As [`replay_local`], for a log that was read from a data directory without opening it.
 ///
 /// # Errors
-/// If `owner` rejects an entry.
+/// If the state machine rejects an entry.
 pub fn replay_contents(contents: LogContents, owner: &mut impl Apply) -> io::Result<()> {
     let applied = contents
         .captured
@@ -46,11 +46,12 @@ fn restore(captured: Captured, owner: &mut impl Apply) -> io::Result<Option<Entr
     Ok(applied)
 }
 
-/// Gives `owner` the checkpointed state and every data entry behind it. The commit index is not stored, so the last entries
-/// may be uncommitted: the result must not be served. Blocks on the disk, and writes nothing.
+/// Applies the checkpointed state and every later data entry to `state_machine`. The commit index
+/// is not stored, so the last entries may be uncommitted, and the result must not be served. Blocks
+/// on the disk, and writes nothing.
 ///
 /// # Errors
-/// If the log cannot be read, or `owner` rejects an entry.
+/// If the log cannot be read, or the state machine rejects an entry.
 pub fn replay_local(log: &Log, owner: &mut impl Apply) -> io::Result<()> {
     let bounds = log.bounds();
     let mut next = bounds.first_index;

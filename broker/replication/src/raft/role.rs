@@ -10,19 +10,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Is told whenever a group's role may have changed. Called with a lock held: be quick.
+/// Called whenever a group's role may have changed. A lock is held, so it must be quick.
 pub type OnRole = Arc<dyn Fn(Role) + Send + Sync>;
 
-/// Who leads, as far as this replica's own disk and state say.
+/// The group's leadership, as far as this replica knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Role {
     pub term: u64,
     /// The leader of `term`, once its election is known to have succeeded.
     pub leader: Option<DiskId>,
-    /// Who will lead next, as far as can be foreseen: to whom the leader hands over, or who was
-    /// last voted for. A guess, for clients that must be sent somewhere.
+    /// The likely next leader: the target of a leadership transfer, or else the last replica voted
+    /// for. It is a guess, for clients that must be sent somewhere.
     pub expected: Option<DiskId>,
-    /// We lead, and every entry of earlier terms is applied.
+    /// This replica leads, and has applied every entry of earlier terms.
     pub serving: bool,
 }
 
@@ -58,7 +58,7 @@ impl ElectionState {
     }
 }
 
-/// The role's facts, written by the log store and the state machine.
+/// The state from which the [`Role`] is derived. The log store and the state machine update it.
 pub(crate) struct RoleCell {
     me: DiskId,
     election: Mutex<ElectionState>,
@@ -90,7 +90,7 @@ impl RoleCell {
         }
     }
 
-    /// A disk says that it does not lead, even if it was elected.
+    /// Records that another replica no longer leads, although it was elected.
     pub fn abandoned_by(&self, leader: DiskId) {
         let (term, led_by) = self.election.lock().vote;
         if led_by == Some(leader) && leader != self.me {
@@ -118,7 +118,8 @@ impl RoleCell {
         self.leads_in(self.abandoned.load(Ordering::Acquire))
     }
 
-    /// A disk says that it leads a term: the news that it had stopped leading was older.
+    /// A replica reports that it leads in `term`, so an earlier report that it had stopped was
+    /// outdated.
     pub fn leads_after_all(&self, leader: DiskId, term: u64) {
         let is_elected = self.election.lock().vote == (term, Some(leader));
         let was_abandoned = self.abandoned.load(Ordering::Acquire) >= term;
@@ -128,7 +129,7 @@ impl RoleCell {
         }
     }
 
-    /// The leader of a term says to whom it hands over.
+    /// Records that the leader of `term` is transferring its leadership to `to`.
     pub fn hands_over(&self, term: u64, leader: DiskId, to: DiskId) {
         if self.election.lock().vote == (term, Some(leader)) {
             self.election.lock().heir = Some(Candidate {
@@ -145,7 +146,7 @@ impl RoleCell {
         self.election.lock().vote == (term, Some(self.me))
     }
 
-    /// To whom the leader of the current term hands over, if it does.
+    /// The target of the current term's leadership transfer, if there is one.
     pub fn heir(&self) -> Option<DiskId> {
         let election = self.election.lock();
         election.heir_in(election.vote.0)
@@ -202,7 +203,7 @@ impl RoleCell {
         }
     }
 
-    /// Who leads by the last vote, whether or not it still does.
+    /// The leader of the current term, unless it is known to have stopped leading.
     pub fn elected(&self) -> Option<DiskId> {
         self.role().leader
     }
@@ -287,7 +288,7 @@ mod tests {
             leader_id: LeaderId::new(5, 2),
             committed: true,
         });
-        // Its restart is noticed only now; it was elected since.
+        // Its restart is noticed late, after it was elected again.
         role.abandoned_by(2);
         assert_eq!(role.role().leader, None);
         role.leads_after_all(2, 4);

@@ -1,10 +1,8 @@
-//! The runtime as openraft sees it: tokio's, with channels sized for thousands of groups, randomness that a
-//! simulation can seed, and blocking work that it can keep on its own thread.
+//! The async runtime for openraft: tokio, with channels that are sized for thousands of groups. A
+//! simulation can seed its randomness, and keep blocking work on its own thread.
 //!
-//! Invariant: on a thread that nobody seeded, randomness is the operating system's. openraft draws
-//! only when a group opens (the phase of its ticks, its election timeout) and when it campaigns, so
-//! a new generator each time costs nothing that matters.
-//! Not here: time, which is tokio's and can be paused.
+//! On an unseeded thread, randomness comes from the operating system. openraft needs random numbers
+//! only when a group opens or campaigns, so creating a generator each time costs little.
 
 mod idle_waker;
 mod mpsc;
@@ -28,7 +26,7 @@ thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// From now on, what openraft draws on this thread follows from the seed and the order of the draws.
+/// Makes openraft's random numbers on this thread deterministic.
 pub fn seed_randomness(seed: u64) {
     SEED.set(Some(seed));
     run_inline_on_this_thread();
@@ -84,7 +82,7 @@ fn cores() -> usize {
         .max(2)
 }
 
-/// See the module.
+/// openraft's [`AsyncRuntime`].
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
@@ -140,7 +138,7 @@ impl AsyncRuntime for Runtime {
     fn thread_rng() -> SmallRng {
         match SEED.get() {
             Some(seed) => {
-                // The golden ratio: every draw begins far from the one before.
+                // Adding the golden ratio puts each seed far from the previous one.
                 SEED.set(Some(seed.wrapping_add(0x9e37_79b9_7f4a_7c15)));
                 SmallRng::seed_from_u64(seed)
             }

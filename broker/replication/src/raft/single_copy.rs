@@ -1,9 +1,9 @@
 //! Lets one of two voters remove the other, on the controller's authority.
 //!
-//! The controller acts as a Raft leader that has no replica. The survivor votes for it ([`Group::fence`]), and
-//! later appends one membership entry in its name ([`Group::continue_alone`]). The group stays open, and the
-//! removed voter returns as any learner does.
-//! Not here: when this is safe (`logd_cluster::failover`).
+//! The controller acts as a Raft leader that has no replica. The survivor votes for it
+//! ([`RaftGroup::fence`]), and later appends one membership entry in its name
+//! ([`RaftGroup::continue_alone`]). The group stays open, and the removed voter returns as any
+//! learner does. `logd_cluster::failover` decides when this is safe.
 
 use super::group::Group;
 use super::proposal::ProposeError;

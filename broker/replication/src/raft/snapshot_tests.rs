@@ -1,5 +1,5 @@
-//! Tests of what a snapshot covers and contains: on a real log, with an owner that chooses where it
-//! ends.
+//! Tests of what a snapshot covers and contains, on a real log, with a state machine that chooses
+//! where it ends.
 
 use super::codec::encode_membership;
 use super::exchange::Exchange;
@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// An owner whose snapshots end with the entry `point`.
+/// A state machine whose snapshots end with the entry `point`.
 struct Named {
     point: Option<u64>,
     restored: Bytes,

@@ -1,10 +1,11 @@
-//! Hands committed entries to the owner, in order, and gives the answers to those who proposed
-//! them.
+//! Applies committed entries to a group's [`StateMachine`] in order, and returns the results to the
+//! proposers.
 //!
-//! Invariant: `applied`, the membership and the owner's state move together under one lock, so that
-//! a capture for the checkpoint is a point in the log. The lock is never held across an await.
-//! A snapshot is not made at last-applied but at the point the owner names (the end of what
-//! retention has dropped); its payload is the owner's state.
+//! The applied index, the membership and the state machine change together under one lock, so a
+//! checkpoint captures one point of the log. The lock is never held across an await.
+//!
+//! A snapshot is not taken at the last applied entry, but at the point that the state machine
+//! chooses, such as the end of what retention has deleted. Its payload is the state at that point.
 
 use super::codec::{Image, decode_image, decode_membership, encode_image};
 use super::files::{Inbox, Travelling};
@@ -23,7 +24,7 @@ use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
 
-/// A committed entry as its owner sees it.
+/// A committed entry, as the state machine receives it.
 #[derive(Debug)]
 pub struct Committed<'a> {
     pub term: u64,
@@ -37,58 +38,61 @@ pub struct Committed<'a> {
     pub body: &'a Bytes,
 }
 
-/// The owner of a group: a deterministic state machine over its committed entries.
+/// A deterministic state machine over a group's committed entries.
 pub trait Apply: Send + 'static {
-    /// Takes one committed entry.
+    /// Applies one committed entry.
     ///
     /// # Errors
-    /// Only if the entry cannot be understood: the group then stops for good.
+    /// Only if the entry cannot be decoded. The group then stops permanently.
     fn apply(&mut self, entry: Committed<'_>) -> io::Result<Bytes>;
 
-    /// A leader of `term` has begun: its blank entry is applied. `end_offset` is the log's end
-    /// there.
+    /// Called when the blank entry of a new leader of `term` is applied. `end_offset` is the log's
+    /// end at that entry.
     fn term_began(&mut self, term: u64, end_offset: i64);
 
-    /// This replica leads the term that begins now: nothing counts that it does not have. Called before
-    /// [`Apply::term_began`].
+    /// Called before [`StateMachine::term_began`] if this replica leads the new term. Entries that
+    /// it lacks will never be committed.
     fn is_elected(&mut self) {}
 
-    /// The state after the last applied entry, to be given to [`Apply::restore`] after a restart.
+    /// The state after the last applied entry, which [`StateMachine::restore`] receives after a
+    /// restart.
     fn capture(&self) -> Bytes;
 
-    /// Takes up a captured state, or a snapshot's.
+    /// Replaces the state with one from a checkpoint or a snapshot.
     ///
     /// # Errors
-    /// If the bytes are neither.
+    /// If the bytes do not decode.
     fn restore(&mut self, state: Bytes, applied: Option<EntryId>) -> io::Result<()>;
 
     /// The last entry that a snapshot may cover, if entries up to it are not needed any more.
     fn snapshot_point(&self) -> Option<EntryId>;
 
-    /// The state after the entry `point`, not a later one: entries behind it will be applied again.
+    /// The state as of the entry `point`. It must not include later entries, because they will be
+    /// applied again.
     fn snapshot_at(&self, point: EntryId) -> Bytes;
 }
 
 struct Inner<A: ?Sized> {
     applied: Option<LogId>,
     membership: StoredMembership,
-    /// The members as of the last snapshot's point. The entry that named them may have left the
-    /// log.
+    /// The membership as of the last snapshot's point. Its entry may have been purged from the log.
     below: StoredMembership,
-    /// The last one built or installed in this process; after a restart it is made again when asked for.
+    /// The last snapshot that this process has built or installed. After a restart it is rebuilt on
+    /// demand.
     current: Option<(SnapshotMetaOf<TypeConfig>, Bytes)>,
-    /// A snapshot is in the log, and not yet on the disk.
+    /// The log has switched to a snapshot that is not durable yet.
     installing: bool,
     /// Up to 0.1.2, a crash could leave the saved state behind this entry. The group then resumes from it.
     purged_at_open: Option<EntryId>,
-    /// The applied index of the last state that [`Machine::keep_state`] queued.
+    /// The applied index of the last state that [`StateMachineAdapter::save_state`] queued.
     saved_index: Option<u64>,
-    /// The ID of `below` in that state.
+    /// The log ID of `snapshot_membership` in that state.
     saved_below: Option<LogId>,
     owner: A,
 }
 
-/// The owner's type is erased, so that openraft is compiled once for all kinds of group.
+/// Implements openraft's state machine over a [`StateMachine`]. The latter's type is erased, so
+/// that openraft is compiled once for all kinds of group.
 #[derive(Clone)]
 pub(super) struct Machine {
     inner: Arc<Mutex<Inner<dyn Apply>>>,
@@ -97,7 +101,7 @@ pub(super) struct Machine {
     inbox: Inbox,
 }
 
-/// Read access to the owner of a [`Machine`].
+/// Read access to the [`StateMachine`] inside a [`StateMachineAdapter`].
 pub(super) struct OwnerHandle<A>(Arc<Mutex<Inner<A>>>);
 
 impl<A> OwnerHandle<A> {
@@ -146,9 +150,11 @@ impl Machine {
         &self.log
     }
 
-    /// The last entry that the disk has; none while a snapshot is on its way there, as the log counts that at once.
+    /// The last durable entry. `None` while a snapshot is being installed, because the log reports
+    /// that as durable too early.
     pub fn synced(&self) -> Option<EntryId> {
-        // The log is read first: whoever sees the new one also sees that it is being installed.
+        // Read the log first, so that a thread that sees the new log also sees that it is being
+        // installed.
         let synced = self.log.bounds().durable;
         synced.filter(|_| !self.inner.lock().installing)
     }
@@ -157,7 +163,7 @@ impl Machine {
         &self.inbox
     }
 
-    /// The owner's snapshot point, once it is applied.
+    /// The state machine's snapshot point, once that entry is applied.
     pub fn point(&self) -> Option<EntryId> {
         self.inner.lock().point()
     }
@@ -235,13 +241,13 @@ impl Machine {
         match named {
             Some(named) => named,
             None if inner.below.log_id().is_some() && is_older(&inner.below) => inner.below.clone(),
-            // An older version's checkpoint does not have them. The newest members are committed,
-            // too.
+            // An older version's checkpoint lacks the snapshot's membership. The newest membership
+            // is committed too.
             None => inner.membership.clone(),
         }
     }
 
-    /// The owner's point; the last applied entry if the owner names none.
+    /// The state machine's snapshot point, or the last applied entry if it has none.
     fn snapshot_point(&self, inner: &Inner<dyn Apply>) -> Option<EntryId> {
         let applied = inner.applied.as_ref().map(entry_id);
         let purged = self.log.bounds().purged.filter(|purged| {
@@ -251,7 +257,8 @@ impl Machine {
         inner.point().max(purged).or(applied)
     }
 
-    /// Loads the index rows that [`Self::snapshot`] reads under the locks. A partition's snapshot rarely reads any.
+    /// Loads the index entries that [`Self::snapshot`] reads under the locks. A partition's
+    /// snapshot rarely reads any.
     async fn prefetch_snapshot(&self) -> io::Result<()> {
         let (point, membership_index) = {
             let inner = self.inner.lock();
@@ -419,9 +426,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         if with_files && files.is_none() && self.inbox.needs(upto).map_err(io::Error::other)? {
             return Err(io::Error::other("a snapshot without its files"));
         }
-        // The log first: after a crash between the two, the new state is there with the log that
-        // fits it. Readers see the new log at once and need its state at once, too: the disk may
-        // take its time.
+        // Install the log first, so that after a crash the new state is found with the log that
+        // fits it. Readers see the new log immediately, so restore the state without waiting for
+        // the disk.
         self.inner.lock().installing = true;
         let installed = durable(|done| {
             self.log

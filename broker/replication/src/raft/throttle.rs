@@ -1,4 +1,5 @@
-//! A rate for what is sent to replicas that do not vote yet: filling them can wait, clients cannot.
+//! Limits the rate of replication to learners, so that copying a replica does not slow down
+//! clients.
 //!
 //! The rate covers all groups of a broker. Senders collect a message's bytes in short grants before they send it, so together they
 //! are never ahead by more than one grant. Voters are never held back: the group waits for them, and one that falls behind could
@@ -21,14 +22,14 @@ pub struct Throttle(Arc<Rate>);
 struct Rate {
     /// 0: no limit.
     bytes_per_second: AtomicU64,
-    /// When the time of the last piece that was let through is over.
+    /// The time at which the bytes granted so far are paid for.
     free_at: Mutex<Instant>,
     changed: Notify,
-    /// Held by the one background piece that has a place in the queue.
+    /// Held by the one background grant that is in the queue.
     background: tokio::sync::Mutex<()>,
 }
 
-/// The time of a piece that waits for its turn.
+/// The time reserved for a waiting grant, which is returned if the wait is cancelled.
 struct Reservation<'a> {
     rate: &'a Rate,
     unused: Duration,
@@ -52,8 +53,8 @@ impl Throttle {
         }))
     }
 
-    /// Sets another rate from the next piece on; 0: no limit. Pieces that wait go now: at the old
-    /// rate they might wait for long.
+    /// Changes the rate; 0 means no limit. Waiting grants are released immediately, because they
+    /// might wait long at the old rate.
     pub fn set(&self, bytes_per_second: u64) {
         let rate = &self.0.bytes_per_second;
         if rate.swap(bytes_per_second, Ordering::Relaxed) == bytes_per_second {
@@ -77,7 +78,8 @@ impl Throttle {
         self.take(bytes).await;
     }
 
-    /// Waits until a piece may go. Pieces go in order of arrival. A cancelled wait returns its time.
+    /// Waits until `bytes` may be sent. Callers are served in order of arrival. A cancelled wait
+    /// returns its time.
     pub async fn take(&self, bytes: u64) {
         let changed = self.0.changed.notified();
         let rate = self.0.bytes_per_second.load(Ordering::Relaxed);

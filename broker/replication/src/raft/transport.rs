@@ -12,8 +12,8 @@ pub type CreditFuture = BoxFuture<'static, Result<CreditResponse, CallError>>;
 
 /// Carries messages to replicas on other brokers' disks.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends a message and waits for its answer, at most `timeout`. Messages that are `in_order` go out in
-    /// the order of these calls, not of the futures' polls.
+    /// Sends a message and waits up to `timeout` for its response. Messages that are `in_order` are
+    /// sent in the order of these calls, not of the futures' polls.
     fn call(
         &self,
         message: GroupMessage,
@@ -51,7 +51,7 @@ pub trait Transport: Send + Sync + 'static {
     }
 }
 
-/// A transport to nobody: for a broker that is alone, and for tests.
+/// A transport that reaches no peer, for a single broker and for tests.
 #[derive(Debug, Clone, Copy)]
 pub struct Alone;
 

@@ -1,4 +1,4 @@
-//! The types a group is made of: what is proposed, what comes back, and openraft's configuration of them.
+//! The basic types of a Raft group: proposals, results and openraft's type configuration.
 
 use bytes::Bytes;
 use openraft::impls::{BasicNode, Entry, EntryPayload, InlineBatch, Vote, leader_id_std};
@@ -7,13 +7,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A disk's incarnation, which is what votes. A wiped disk is another voter.
+/// Identifies a Raft member by its disk. A wiped disk gets a new ID, and is another voter.
 pub type DiskId = u64;
 
 /// The leader ID in whose name a failover removes a voter (`single_copy`). No disk has it.
 pub(super) const CONTROLLER: DiskId = 0;
 
-/// Why a call has no answer.
+/// Why a call to a replica failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     #[error("replica {to} cannot be reached: {why}")]
@@ -24,16 +24,16 @@ pub enum CallError {
     Refused { to: DiskId, why: String },
 }
 
-/// Who notices that a leader is gone.
+/// Whether a group has timers of its own to detect that its leader has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Timers {
-    /// The group itself, by heartbeats.
+    /// The group runs Raft's own heartbeats and election timers.
     Own,
-    /// Whoever watches the brokers; an idle group costs nothing.
+    /// The broker's failure detector watches the leader, so an idle group costs nothing.
     None,
 }
 
-/// The owner's control commands; numbers 0 and 1 belong to Raft itself.
+/// The type of a state machine's control command. Numbers 0 and 1 belong to Raft itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ControlKind(u8);
 
@@ -41,7 +41,7 @@ impl ControlKind {
     /// Stands in for a proposal that did not start at its [expected offset](Proposal::base_offset).
     pub const MISPLACED: Self = Self(u8::MAX);
 
-    /// A command of the group's owner. Numbers below 2 are Raft's blank and membership entries.
+    /// Numbers below 2 are reserved for Raft's blank and membership entries.
     pub const fn new(number: u8) -> Self {
         assert!(number >= 2, "control kinds 0 and 1 are Raft's own");
         Self(number)
@@ -59,7 +59,7 @@ pub enum EntryKind {
     Control(ControlKind),
 }
 
-/// What a group's owner asks to be replicated.
+/// An entry to replicate.
 #[derive(Clone)]
 pub struct Proposal {
     pub kind: EntryKind,
@@ -119,17 +119,18 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What applying an entry tells the one who proposed it.
+/// The result of an applied entry, for its proposer.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
     pub index: u64,
     pub base_offset: i64,
-    /// The owner's own answer, empty for most.
+    /// The state machine's response, which is mostly empty.
     pub answer: Bytes,
 }
 
-/// Splits a payload into a head that carries what only the log knows (base offset, term) and the
-/// untouched rest. Called once per entry, on the leader, serially per group. The arguments: payload, base offset, term.
+/// Splits a payload into a head that is patched with the base offset and the term, and the
+/// unchanged rest. The arguments are the payload, the base offset and the term. The leader calls it
+/// once per entry, in log order.
 pub type Stamp = Arc<dyn Fn(&Bytes, i64, u64) -> (Bytes, Bytes) + Send + Sync>;
 
 /// The stamp of payloads that need none.

@@ -1,8 +1,7 @@
-//! Converts openraft's messages to those that travel between brokers, and back.
+//! Converts between openraft's messages and the gRPC messages of brokers.
 //!
-//! Record bytes are shared, never copied. What comes from a peer is checked: a message without its
-//! vote, or with an invalid entry, is an error and not a default.
-//! Not here: streams and deadlines (`peers`), and who answers (`exchange`).
+//! Record bytes are shared and not copied. Incoming messages are validated: a missing vote or an
+//! invalid entry is an error, and is not replaced by a default.
 
 use super::codec::{CodecError, decode_membership, encode_membership};
 use super::log_store::{BLANK, MEMBERSHIP};
@@ -31,7 +30,7 @@ pub(super) fn id_of(entry: &rpc::Entry) -> rpc::LogId {
     }
 }
 
-/// A peer said something that is no message of this protocol.
+/// A peer sent an invalid message.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     #[error("a message without its {0}")]
@@ -186,7 +185,8 @@ pub(super) fn appended_out(result: AppendResult) -> rpc::AppendResponse {
     }
 }
 
-/// Includes what was sent ahead: such an append must take the bulk lane, or the next entry's pieces could overtake it.
+/// Includes what was sent ahead: such an append must take the bulk lane, or the next entry's chunks
+/// could overtake it.
 pub(super) fn payload_bytes(request: &rpc::AppendRequest) -> usize {
     request.entries.iter().map(entry_bytes).sum()
 }
@@ -361,7 +361,7 @@ mod tests {
             (back.vote, back.prev_log_id),
             (request.vote, request.prev_log_id)
         );
-        // The base offset is the one thing that does not travel: each replica derives it.
+        // Only the base offset is not sent, because each replica derives it.
         let said = format!("{:?}", request.entries).replace("base_offset: 17", "base_offset: -1");
         assert_eq!(format!("{:?}", back.entries), said);
     }

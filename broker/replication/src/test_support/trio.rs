@@ -1,5 +1,5 @@
-//! Three replicas of one partition in one process. The test decides which of them can be reached,
-//! and which are said to have heard the leader.
+//! Three replicas of one partition in one process. The test controls which of them are reachable,
+//! and which grant the leader a lease.
 
 use super::{TIMEOUT, disk_at, open_spec, spec};
 use crate::config::topic::{TopicConfig, TopicDefaults};
@@ -18,17 +18,17 @@ use std::time::Duration;
 #[derive(Default)]
 pub struct Wires {
     pub exchanges: RwLock<HashMap<DiskId, Exchange>>,
-    /// Nothing reaches them.
+    /// Replicas that receive no messages.
     pub cut: RwLock<BTreeSet<DiskId>>,
-    /// They are not known to have heard the leader.
+    /// Replicas that grant the leader no lease.
     pub silent: RwLock<BTreeSet<DiskId>>,
-    /// Their disks have no room for records.
+    /// Replicas whose disks are full.
     pub full: RwLock<BTreeSet<DiskId>>,
-    /// Their disks keep their remaining space for other groups.
+    /// Replicas whose disks keep their remaining space for other groups.
     pub without_headroom: RwLock<BTreeSet<DiskId>>,
-    /// Full disks can spare some.
+    /// Whether full disks have a reserve.
     pub spare: AtomicBool,
-    /// How many more times the answer is no when somebody asks whether a disk has heard the leader.
+    /// How many of the next lease checks fail.
     pub doubts: AtomicUsize,
     /// How long a message takes to arrive.
     pub latency: RwLock<Option<Duration>>,

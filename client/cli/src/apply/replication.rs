@@ -56,7 +56,8 @@ impl FactorChange {
         }
     }
 
-    /// Has a broker validate the change, which is to follow `earlier`. Returns false if it is in progress already.
+    /// Asks a broker to validate the change, which will run after the changes in `earlier`. Returns
+    /// false if it is already in progress.
     pub async fn validate(
         &mut self,
         operator: &mut Operator,

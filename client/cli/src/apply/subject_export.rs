@@ -67,7 +67,8 @@ impl StoredVersion {
     }
 }
 
-/// Writes the schema files, and returns the entries. `warnings` gets what is left out.
+/// Writes the schema files and returns the `[[subjects]]` entries. Adds a warning for everything
+/// that is not exported.
 pub(super) async fn export(
     client: &RegistryClient,
     directory: &Path,

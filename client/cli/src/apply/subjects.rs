@@ -1,7 +1,8 @@
 //! Plans and applies the subjects of a file. Nothing here deletes a version.
 //!
-//! The registry can check a schema only against what it has, under the level that it has. So the plan makes the same checks
-//! itself, with the declared level and the versions that are still to be registered.
+//! The registry can check a schema only against its stored versions and under its current
+//! compatibility level. The planner therefore makes the same checks itself, with the declared level
+//! and the versions that are still to be registered.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -21,7 +22,7 @@ use crate::schema::client::{
 use crate::schema::file::{Reference, SchemaFile, SchemaType};
 
 pub(super) enum SubjectChange {
-    /// `None` is the registry's level.
+    /// `None` stands for the registry's global level.
     SetLevel {
         subject: String,
         from: Option<String>,
@@ -31,7 +32,7 @@ pub(super) enum SubjectChange {
     Register { entry: usize, is_first: bool },
 }
 
-/// What a reference leads to.
+/// The schema version that a reference points to.
 #[derive(Clone, Copy, PartialEq)]
 enum Target {
     Version(u32),
@@ -39,13 +40,13 @@ enum Target {
     Entry(usize),
 }
 
-/// An entry with a file.
+/// The schema version of an entry that names a file.
 struct DeclaredVersion {
     file: SchemaFile,
     targets: Vec<Target>,
-    /// With all that it refers to.
+    /// The schema together with everything that it references.
     resolved: Schema,
-    /// `None` until the registry has it.
+    /// `None` until the version is registered.
     number: Option<u32>,
 }
 
@@ -58,9 +59,9 @@ pub(super) struct SubjectPlanner<'a> {
     client: RegistryClient,
     registry: Registry,
     entries: &'a [Declared<Subject>],
-    /// By the index of the entry. One that has a problem is missing.
+    /// Keyed by the index of the entry. Entries with a problem are missing.
     versions: HashMap<usize, DeclaredVersion>,
-    /// The entries that repeat an earlier one which is still to be registered, with its index.
+    /// Maps each entry that repeats an earlier, unregistered entry to the index of that entry.
     repeated: HashMap<usize, usize>,
     pub problems: Vec<Problem>,
     pub warnings: Vec<String>,
@@ -367,7 +368,7 @@ impl<'a> SubjectPlanner<'a> {
         })
     }
 
-    /// `None` while one of them is not registered.
+    /// Returns the entry's references, or `None` while one of them is not registered.
     fn references(&self, index: usize, declared: &DeclaredVersion) -> Option<Vec<Reference>> {
         let pairs = self.entries[index]
             .value
@@ -388,7 +389,9 @@ impl<'a> SubjectPlanner<'a> {
         references.collect()
     }
 
-    /// A file has no metadata or rules. A lookup without them tries only the latest version's, so this tries those of the others.
+    /// Finds the registered version that equals `body`. A schema file has no metadata or rules, and
+    /// a lookup without them assumes those of the latest version, so this also tries those of the
+    /// older versions.
     async fn find_version(
         &self,
         subject: &str,
@@ -402,7 +405,8 @@ impl<'a> SubjectPlanner<'a> {
             }
             let path = format!("{}/versions/{number}", subject_path(subject));
             let stored: Value = self.client.get(&path).await?.json()?;
-            // Versions inherit both, so those before one without them have none either.
+            // Versions inherit metadata and rules, so if this version has none, the earlier ones
+            // have none either.
             if stored["metadata"].is_null() && stored["ruleSet"].is_null() {
                 break;
             }
@@ -571,7 +575,7 @@ pub(super) fn level_in(config: &Value) -> Option<String> {
     config["compatibilityLevel"].as_str().map(str::to_owned)
 }
 
-/// Null if the subject has only the registry's settings.
+/// Returns the subject's own configuration, or null if it only inherits the registry's.
 pub(super) async fn own_config(client: &RegistryClient, subject: &str) -> Result<Value, Failure> {
     let reply = client
         .get(&format!("/config/{}", escape_subject(subject)))

@@ -22,7 +22,7 @@ use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, Refused, Rpc, retry_una
 /// Uploads and restores may copy terabytes.
 const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// For one request that reads the bucket.
+/// The timeout of one request that reads the bucket.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 const NAMES_SHOWN_MAX: usize = 10;

@@ -30,9 +30,9 @@ struct PendingUploads {
     partitions: HashMap<String, Option<Target>>,
     metadata_index: Option<u64>,
     is_metadata_uploaded: bool,
-    /// From the last upload request.
+    /// The bucket error in the response to the last upload request.
     bucket_error: String,
-    /// Since when errors are reported, and the number of offsets that were missing then.
+    /// When the errors began, and the number of offsets that were missing then.
     failing: Option<(Instant, i64)>,
 }
 
@@ -163,7 +163,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let status = upload(context, operator, topic).await?;
     let shown = context.out.show(&status);
-    // Before a closed pipe, which would count as success.
+    // This error is checked first, because a closed pipe in `shown` would count as success.
     let mut errors = status.response.error_details.iter();
     if let Some(omission) = errors.find(|e| e.problem_kind() == ProblemKind::NotBackedUp) {
         let message = format!("the backup is incomplete: {}", escaped(&omission.message));

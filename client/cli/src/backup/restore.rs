@@ -245,7 +245,7 @@ fn explain(refused: Refused, is_cluster: bool, was_repeated: bool) -> Failure {
     Failure::from(refused).hint(hint)
 }
 
-/// Returns what was lost, and which replicas are still missing.
+/// Waits for the restore to finish. Returns warnings about lost records and missing replicas.
 async fn wait(
     context: &Context,
     operator: &mut Operator,

@@ -18,7 +18,7 @@ const NEVER_BACKED_UP: [&str; 3] = [
 ];
 
 pub(super) struct BackupStatus {
-    /// Without its partitions.
+    /// The response, with its partitions moved to `partitions`.
     pub response: api::StatusResponse,
     pub partitions: Vec<RemotePartition>,
     is_of_one_topic: bool,
@@ -100,7 +100,7 @@ impl Shown for BackupStatus {
                     "data loss",
                     error.message.trim_start_matches(DATA_LOSS).to_owned(),
                 ),
-                // The row `complete` has it.
+                // The `complete` row shows this problem.
                 ProblemKind::NotBackedUp => {}
                 _ => row("error", error.message),
             }

@@ -115,7 +115,7 @@ async fn verify_topic(
     Ok(())
 }
 
-/// Returns the damage. The verification of any topic includes this check.
+/// Returns the damage found in the metadata. The verification of any topic includes this check.
 async fn verify_metadata(
     context: &Context,
     operator: &mut Operator,
@@ -179,7 +179,8 @@ pub(super) async fn run(
     operator: &mut Operator,
     topic: Option<&str>,
 ) -> Result<Exit, Failure> {
-    // Waiting for the uploads replaces the default signal handlers for good.
+    // Waiting for the uploads permanently replaces the default signal handlers, so signals must be
+    // handled here.
     let mut signals = Signals::listen();
     tokio::select! {
         result = Box::pin(verify(context, operator, topic)) => result,
@@ -187,7 +188,7 @@ pub(super) async fn run(
     }
 }
 
-/// Uploads what is waiting, and returns why that did not happen.
+/// Uploads pending records. Returns the problems that prevented the upload, if any.
 async fn bring_up_to_date(
     context: &Context,
     operator: &mut Operator,
@@ -252,8 +253,9 @@ fn warn_of_omissions(context: &Context, status: &api::StatusResponse) {
     }
 }
 
-/// The problems of the `verified` partitions now. The verification has cleared the losses of objects that were put back.
-/// Uploads of later records may fail for a moment, so all problems but losses, restores and omitted topics get `wait` to end.
+/// Returns the current problems of the `verified` partitions. The verification has cleared the
+/// losses of objects that were put back. Uploads of later records may fail briefly, so this waits
+/// up to `wait` for problems to clear, unless one of them is a loss, a restore or an omitted topic.
 async fn remaining_problems(
     operator: &mut Operator,
     retry: StepRetry,

@@ -1,7 +1,8 @@
-//! The authority: a key that signs, and what it signs.
+//! The certificate authority (CA): its key, and the certificates and revocation lists that it
+//! signs.
 //!
-//! Promise: certificates have version 3, and the extensions that Java, OpenSSL and rustls ask for. They are valid since
-//! an hour ago, for machines whose clocks are behind.
+//! Certificates are X.509 version 3, with the extensions that Java, OpenSSL and rustls require.
+//! Their validity starts one hour in the past, for machines whose clocks are behind.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -23,16 +24,17 @@ use super::bundle;
 use super::files::{AUTHORITY, AUTHORITY_KEY, read};
 use super::holder::Holder;
 
-/// How long an authority may issue certificates.
+/// The validity period of a CA certificate.
 pub const AUTHORITY_DAYS: u32 = 3650;
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 
 pub struct Authority {
     pub folder: PathBuf,
-    /// Its certificate, for those who shall trust it. During a rotation, other CAs stand beside it.
+    /// The contents of `ca.crt`, which brokers and clients trust. During a rotation it also
+    /// contains other CAs.
     pub certificate: String,
-    /// The PEM block in it that belongs to the key.
+    /// The PEM block in `certificate` that belongs to this CA's key.
     pub own_block: String,
     pub info: CertificateInfo,
     pub der: CertificateDer<'static>,
@@ -50,7 +52,8 @@ impl Authority {
         self.info.subject == format!("CN=logd CA {}", self.info.key_id)
     }
 
-    /// Its file with a new certificate for the same key and subject: what it has issued stays good.
+    /// Returns the contents of `ca.crt` with a new certificate for the same key and subject, so
+    /// issued certificates stay valid.
     pub fn renewed(&self, days: u32) -> Result<String, Failure> {
         let foreign = || {
             let message = format!(
@@ -74,7 +77,7 @@ impl Authority {
             .replacen(&self.own_block, renewed.trim_end(), 1))
     }
 
-    /// The CA that issues certificates.
+    /// Opens the CA that currently issues certificates.
     pub fn open(folder: &Path) -> Result<Authority, Failure> {
         let hint = format!(
             "create a certificate authority with `logctl ca init {}`",
@@ -175,7 +178,8 @@ impl Authority {
             })
     }
 
-    /// A certificate for somebody's key, with the names under which a broker is reached.
+    /// Issues a certificate for `key`. `names` are the host names and addresses under which a
+    /// broker is reached.
     pub fn issue(
         &self,
         holder: &Holder,
@@ -224,7 +228,7 @@ pub fn read_key(path: &Path) -> Result<KeyPair, Failure> {
     })
 }
 
-/// An authority's own certificate.
+/// Creates the self-signed certificate of a CA.
 fn certificate(key: &KeyPair, name: &str, days: u32) -> Result<String, Failure> {
     let mut params = params(days);
     params.distinguished_name.push(DnType::CommonName, name);
@@ -236,12 +240,12 @@ fn certificate(key: &KeyPair, name: &str, days: u32) -> Result<String, Failure> 
         .pem())
 }
 
-/// A new key, of the kind that every client knows.
+/// Generates an ECDSA P-256 key, which every client supports.
 pub fn key() -> Result<KeyPair, Failure> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| failed("a new key", &error))
 }
 
-/// Of a certificate that is valid for so long.
+/// Returns the parameters of a certificate that is valid for `days`.
 fn params(days: u32) -> CertificateParams {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default();
@@ -250,7 +254,7 @@ fn params(days: u32) -> CertificateParams {
     params.not_before = begins;
     params.not_after = begins + HOUR + 24 * HOUR * days;
     params.distinguished_name = DistinguishedName::new();
-    // No two of an authority may have the same, also for the same key.
+    // Serial numbers must be unique within a CA, even among certificates of the same key.
     let serial = now.as_secs() * 1_000_000_000 + u64::from(now.subsec_nanos());
     params.serial_number = Some(serial.into());
     params

@@ -68,11 +68,11 @@ struct AuthorityState {
     /// The CA that issues certificates.
     current: CertificateInfo,
     previous: Option<CertificateInfo>,
-    /// The CAs whose keys it has.
+    /// The CAs whose keys are in the directory.
     own: Vec<CertificateInfo>,
     /// The subjects of CAs that have a list in `ca.crl`, but are no longer in `ca.crt`.
     retired: Vec<String>,
-    /// The fingerprints of the own lists that revoke something.
+    /// The fingerprints of these CAs' revocation lists that are not empty.
     lists: Vec<String>,
     holders: Vec<CertificateInfo>,
     replaced: Vec<ReplacedKey>,
@@ -304,7 +304,8 @@ impl AuthorityState {
         problems
     }
 
-    /// By the records, or else by the subject, because releases before 0.1.4 kept none.
+    /// Whether the certificate's key was replaced. Checks `issued.crt` and also the subject,
+    /// because releases before 0.1.4 did not record issued certificates.
     fn is_replaced(&self, certificate: &api::Certificate) -> bool {
         let is_own = self.own.iter().any(|ca| ca.subject == certificate.issuer);
         let has_successor = is_own
@@ -409,7 +410,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// Shows the report if it does not pass.
+/// Fails and shows the report unless the check passes.
 pub async fn require_safe(context: &Context, rpc: Rpc, folder: &Path) -> Result<(), Failure> {
     let report = AuthorityState::read(folder)?
         .compare(&security::describe(&mut Operator::new(context, rpc)).await?);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use logctl_common::failure::{Exit, Failure};
 use tokio::time::{Instant, sleep};
 
-/// The files' names, which the library and brokers know too.
+/// The client library and the brokers use these file names too.
 pub const AUTHORITY: &str = "ca.crt";
 pub const AUTHORITY_KEY: &str = "ca.key";
 pub const CERTIFICATE: &str = "tls.crt";
@@ -81,7 +81,8 @@ pub fn read_if_exists(path: &Path) -> Result<Option<String>, Failure> {
     }
 }
 
-/// Nobody else may read it, from the first byte on. A failure leaves the old key, or none.
+/// Writes a private key that only its owner can read, even while it is being written. A failure
+/// leaves the old key, or none.
 pub fn write_key(path: &Path, key: &str, force: bool) -> Result<(), Failure> {
     if path.exists() && !force {
         let message = format!("{} already exists", path.display());

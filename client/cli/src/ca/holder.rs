@@ -1,7 +1,8 @@
-//! Who a certificate is for, and what it says of it.
+//! The holder of a certificate (a broker or a user), and the fields that identify it.
 //!
-//! Promise: a name that a certificate, a folder or an ACL could not hold is refused with a sentence. What a certificate
-//! says is read back as it was written, so that it can be issued again.
+//! A name that is not valid in a certificate, a directory name or an ACL is rejected with an
+//! explanation. A certificate's fields are parsed back as they were written, so that it can be
+//! reissued.
 
 use std::net::IpAddr;
 
@@ -10,28 +11,29 @@ use tokio_rustls::rustls::pki_types::DnsName;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// What brokers recognise each other by. A user's certificate has none.
+/// The prefix of the URI subject alternative name by which brokers recognize each other. A user's
+/// certificate has none.
 const BROKER: &str = "logd://broker/";
 
-/// X.509 has no room for more in a common name.
+/// The X.509 limit for a common name.
 const COMMON_NAME_CHARS_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holder {
-    /// By its host.
+    /// A broker, identified by its host.
     Broker(String),
     User(String),
 }
 
-/// What a certificate says.
+/// The fields that `logctl ca` reads from a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Said {
-    /// `None` for an authority's, and for others' that name neither a broker nor a user.
+    /// `None` for a CA certificate, and for any other that names neither a broker nor a user.
     pub holder: Option<Holder>,
     pub common_name: String,
     /// Hosts and addresses.
     pub names: Vec<String>,
-    /// Seconds since 1970.
+    /// The end of the validity period, in seconds since 1970.
     pub until: i64,
     pub is_authority: bool,
 }
@@ -47,7 +49,7 @@ impl Holder {
         Some(self.name()).filter(|name| name.chars().count() <= COMMON_NAME_CHARS_MAX)
     }
 
-    /// For brokers only.
+    /// The URI that identifies a broker. `None` for a user.
     pub fn identity(&self) -> Option<String> {
         match self {
             Holder::Broker(host) => Some(format!("{BROKER}{host}")),
@@ -56,7 +58,7 @@ impl Holder {
     }
 }
 
-/// A host or an address that a certificate can name, in small letters.
+/// Validates a host name or IP address for a certificate, and returns it in lowercase.
 pub fn host(text: &str) -> Result<String, String> {
     let text = text.trim().to_ascii_lowercase();
     let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
@@ -74,7 +76,7 @@ pub fn host(text: &str) -> Result<String, String> {
     }
 }
 
-/// As [`host`]; `*.` in front stands for any one word.
+/// Like [`parse_host`], but also accepts a leading `*.`, which matches one label.
 pub fn additional(text: &str) -> Result<String, String> {
     match text.trim().strip_prefix("*.") {
         Some(domain) => Ok(format!("*.{}", host(domain)?)),
@@ -82,7 +84,7 @@ pub fn additional(text: &str) -> Result<String, String> {
     }
 }
 
-/// A user's name, which is also a folder's, and which ACLs repeat as `User:CN=NAME`.
+/// Validates a user name, which also names a directory and appears in ACLs as `User:CN=NAME`.
 pub fn user(text: &str) -> Result<String, String> {
     const ESCAPED: &str = ",+\"\\<>;=#/";
     let odd = text
@@ -103,13 +105,13 @@ pub fn user(text: &str) -> Result<String, String> {
 }
 
 impl Said {
-    /// The first certificate of a PEM file.
+    /// Parses the first certificate of a PEM file.
     pub fn read(file: &[u8]) -> Result<Said, String> {
         let found = pem::certificates(file).map_err(|error| error.to_string())?;
         Said::of(found.first().ok_or("there is no certificate in it")?)
     }
 
-    /// A certificate as it is shown in TLS.
+    /// Parses a DER-encoded certificate.
     pub fn of(certificate: &[u8]) -> Result<Said, String> {
         let (_, certificate) = X509Certificate::from_der(certificate)
             .map_err(|error| format!("it is damaged: {error}"))?;

@@ -1,6 +1,7 @@
 //! `logctl ca issue` and `logctl ca renew`.
 //!
-//! Promise: what is issued again has the same key and the same names. One that cannot be issued does not stop the others.
+//! A renewed certificate keeps its key and its names. A failure for one certificate does not stop
+//! the others.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use super::show::report_written;
 use super::{At, bundle, days};
 use crate::security::shell_quoted;
 
-/// Long enough to forget it; `logctl ca show` remembers.
+/// The default validity period. `logctl ca show` lists the days that remain.
 pub const DAYS: u32 = 365;
 
 #[derive(Debug, Args)]
@@ -62,7 +63,8 @@ pub struct RenewOptions {
 
 pub fn run(context: &Context, options: &Options) -> Result<Exit, Failure> {
     let authority = Authority::open(&options.at.folder)?;
-    // Beside brokers, `user` is the one who would log in: clap takes it from the option that all commands have.
+    // With `--broker`, `user` can only be the login name, which clap copies from the global option,
+    // so it is ignored.
     let holders: Vec<Holder> = match options.broker.is_empty() {
         true => options.user.iter().cloned().map(Holder::User).collect(),
         false => options.broker.iter().cloned().map(Holder::Broker).collect(),
@@ -126,7 +128,7 @@ fn issue_or_replace(
     Ok(())
 }
 
-/// `others`: names of a broker beside its own.
+/// `others` are additional host names of a broker.
 pub fn issue(
     authority: &Authority,
     holder: &Holder,
@@ -257,7 +259,7 @@ fn note(
     }
 }
 
-/// Those with a certificate, in the order of their names.
+/// Returns the subdirectories that contain a certificate, sorted by name.
 pub fn folders(at: &Path) -> Result<Vec<PathBuf>, Failure> {
     let failed = |error| Failure::io(&at.display().to_string(), &error);
     let mut folders = Vec::new();

@@ -84,7 +84,7 @@ pub struct InitOptions {
     force: bool,
 }
 
-/// As long as anybody should think ahead.
+/// Parses a validity period of at most 100 years.
 fn days() -> clap::builder::RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(1..=36_500)
 }
@@ -147,7 +147,8 @@ fn found(folder: &Path, days: u32, force: bool) -> Result<(), Failure> {
     Revocations::read(folder)?.write(folder)
 }
 
-/// A new authority, with certificates of brokers that are all reached at `hosts`, and of one user. Replaces what is there.
+/// Creates a CA, replacing any existing one, and issues certificates for one user and for
+/// `brokers`, which are all reached at `hosts`.
 pub fn for_cluster(
     folder: &Path,
     brokers: &[String],
@@ -167,7 +168,7 @@ pub fn for_cluster(
     issue(&Holder::User(user.to_owned()), &[])
 }
 
-/// One more broker's certificate from the authority that [`for_cluster`] made.
+/// Issues the certificate of one more broker from the CA that [`init_for_cluster`] created.
 pub fn for_broker(folder: &Path, broker: &str, hosts: &[String]) -> Result<(), Failure> {
     let (authority, holder) = (Authority::open(folder)?, Holder::Broker(broker.to_owned()));
     let at = folder.join(holder.name());

@@ -16,10 +16,10 @@ use super::bundle;
 use super::files::{ISSUED, NEXT_KEY, PREVIOUS_KEY, REVOCATION_LIST, read_if_exists, write};
 
 pub struct Revocations {
-    /// Those that the directory's own CAs have revoked.
+    /// The serial numbers that the directory's own CAs have revoked.
     serials: BTreeSet<Vec<u8>>,
     signers: Vec<Authority>,
-    /// The sections of other CAs.
+    /// The PEM sections with the lists of other CAs.
     foreign: Vec<String>,
     /// All lists, as the file has them.
     pub lists: Vec<RevocationList>,

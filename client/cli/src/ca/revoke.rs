@@ -227,7 +227,7 @@ fn is_own(certificate: &RevokedCertificate, revocations: &Revocations) -> bool {
         .is_ok_and(|chain| trusted_issuer(&chain, &own).is_some())
 }
 
-/// Asks unless the cluster shows that no broker uses one of these keys.
+/// Asks for confirmation, unless the cluster reports that no broker uses one of these keys.
 async fn confirm_for_brokers(
     context: &Context,
     rpc: Rpc,

@@ -21,7 +21,7 @@ struct Issued {
     /// Hosts and addresses.
     names: Vec<String>,
     valid_until_ms: i64,
-    /// Below nothing when it has expired.
+    /// Negative if the certificate has expired.
     days_left: i64,
     file: PathBuf,
     /// `revoked`, or for the other CA of a rotation `next` or `previous`.

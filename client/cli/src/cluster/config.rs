@@ -1,7 +1,6 @@
-//! `logctl cluster config`: settings of brokers while they run.
+//! `logctl cluster config`: describes and changes the dynamic configuration of brokers.
 //!
-//! Promise: a change is made as a whole or not at all; settings that need a restart are marked as
-//! such.
+//! A change is applied atomically. Settings that need a restart are marked.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +17,8 @@ use tokio::time::timeout;
 use crate::operator::Operator;
 use crate::security;
 
-/// The change is made by then, and may have locked this command out.
+/// The timeout of the security report after a change. It is short because the change may have
+/// locked this command out.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
@@ -112,11 +112,11 @@ impl Shown for Settings {
     }
 }
 
-/// One change that was asked for.
+/// One requested change.
 #[derive(Debug, Serialize)]
 struct Changed {
     name: String,
-    /// Absent when it was taken back.
+    /// Absent if the setting was deleted.
     value: Option<String>,
     /// Absent for all brokers.
     node_id: Option<i32>,
@@ -129,7 +129,7 @@ struct Changed {
 struct AllChanged(Vec<Changed>);
 
 impl Shown for AllChanged {
-    /// There is no data to show: that the change was made is a remark, which goes to stderr.
+    /// Empty, because the confirmation of the change goes to stderr.
     fn table(&self) -> String {
         String::new()
     }
@@ -207,7 +207,7 @@ async fn alter(
     Ok(Exit::Done)
 }
 
-/// Those that a listener can override, or a broker can be unable to enforce.
+/// Whether a listener can override this setting, or a broker may be unable to enforce it.
 fn is_security_setting(name: &str) -> bool {
     let name = name.strip_prefix("logd.").unwrap_or(name);
     [

@@ -1,7 +1,7 @@
 //! `logctl cluster health`.
 //!
-//! Promise: it ends with 0 only if the last answer was "healthy", with 6 if it was not, and with 5 if there was
-//! none. A wait has an end; a watch without one is for people, who interrupt it.
+//! Exits with 0 only if the last response was "healthy", with 6 if it was not, and with 5 if there
+//! was no response. `--wait` has a timeout, while `--watch` alone runs until it is interrupted.
 
 use std::time::Duration;
 
@@ -22,10 +22,11 @@ use crate::operator::Operator;
 use crate::placement::{self, PlacementWarning};
 use crate::watch::{Step, changes, until_over};
 
-/// Most names shown of each kind; a cluster that has lost half its brokers has thousands.
+/// The maximum number of partitions named per problem. A cluster that has lost half its brokers has
+/// thousands.
 const NAMES_MAX: usize = 5;
 
-/// A broker that starts may have much to catch up with.
+/// The default timeout of `--wait`. A restarted broker may have much data to catch up on.
 const WAIT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
@@ -49,7 +50,7 @@ struct Named {
     partition: i32,
 }
 
-/// A replica that stopped for good.
+/// A replica that has stopped permanently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Failed {
     topic: String,
@@ -83,7 +84,7 @@ struct Health {
     unreported_brokers: Vec<UnreportedBroker>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     closed_ports: Vec<ClosedPort>,
-    /// Includes the full ones.
+    /// Includes the brokers whose disks are full.
     slow_disks: Vec<i32>,
     #[serde(flatten)]
     disk_alarms: DiskAlarms,
@@ -164,7 +165,7 @@ impl From<api::HealthResponse> for Health {
 }
 
 impl Health {
-    /// In a few words, for a line of progress.
+    /// A short summary for a progress line.
     fn summary(&self) -> String {
         let kinds = [
             (&self.leaderless, "without a leader"),
@@ -404,7 +405,7 @@ pub(super) async fn run(
     }
 }
 
-/// With `watch`, every change is data; otherwise only how it ended is.
+/// With `watch`, prints every change to stdout. Otherwise prints only the final state.
 pub(super) async fn wait(
     context: &Context,
     operator: &mut Operator,

@@ -13,7 +13,7 @@ use crate::operator::Operator;
 #[derive(Debug, Serialize)]
 struct Info {
     cluster_id: String,
-    /// Who leads the metadata group.
+    /// The leader of the metadata group.
     controller: Option<i32>,
     brokers: usize,
     brokers_alive: usize,
@@ -22,14 +22,13 @@ struct Info {
     topics: u32,
     partitions: u32,
     moving: u32,
-    /// Of the brokers that answer.
+    /// The versions of the brokers that responded.
     versions: BTreeSet<String>,
-    /// The level that every broker's build understands; absent if the broker that answers has no
-    /// levels yet.
+    /// The level that all brokers support. Absent if the responding broker predates feature levels.
     feature_level: Option<u32>,
-    /// Operators let it rise no further; absent if it rises by itself.
+    /// The limit that an operator has set. Absent if the level rises automatically.
     feature_level_max: Option<u32>,
-    /// The brokers by the highest level that their build understands.
+    /// The brokers, grouped by the highest level that their build supports.
     builds: BTreeMap<u32, Vec<i32>>,
     /// How often the metadata was recovered by force.
     metadata_generation: u32,
@@ -66,7 +65,7 @@ impl From<api::DescribeClusterResponse> for Info {
 }
 
 impl Info {
-    /// The level, and where builds differ, who understands what.
+    /// The feature level and, if the builds differ, the level that each broker supports.
     fn features(&self) -> String {
         let level = match self.feature_level_max {
             Some(held) => format!("{} (held at {held})", or_dash(self.feature_level)),

@@ -1,9 +1,10 @@
 //! `logctl cluster`: the cluster as a whole, as its brokers see it.
 //!
-//! Promise: nothing is changed but by `config set`, `config unset`, `rebalance run`, `rebalance cancel` and `restore`;
-//! `health` ends with 6 unless everything is well.
+//! Only `config set`, `config unset`, `rebalance run`, `rebalance cancel` and `restore` change
+//! anything. `health` exits with 6 if the cluster is unhealthy.
 //!
-//! Not here: single brokers ([`crate::node`]) and partitions ([`crate::partition`]).
+//! Commands for single brokers are in [`crate::node`], and those for partitions in
+//! [`crate::partition`].
 
 mod balance;
 mod config;
@@ -41,7 +42,7 @@ pub enum Action {
     Restore(restore::ClusterOptions),
 }
 
-/// As `logctl cluster health --wait healthy`.
+/// Does the same as `logctl cluster health --wait healthy`.
 pub async fn wait_until_healthy(
     context: &Context,
     operator: &mut Operator,

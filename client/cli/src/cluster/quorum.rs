@@ -1,4 +1,4 @@
-//! `logctl cluster quorum`: the group that keeps the cluster's metadata.
+//! `logctl cluster quorum`: shows the Raft group that stores the cluster metadata.
 
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
@@ -11,10 +11,10 @@ use crate::operator::Operator;
 #[derive(Debug, Serialize)]
 struct Member {
     node_id: i32,
-    /// `leader`, `voter`, `learner` or `none`; absent if nobody knows.
+    /// `leader`, `voter`, `learner` or `none`. Absent if unknown.
     role: Option<String>,
     alive: bool,
-    /// Entries behind the leader; absent if nobody knows.
+    /// The number of entries by which it trails the leader. Absent if unknown.
     lag: Option<u64>,
     disk: u64,
 }

@@ -1,6 +1,6 @@
-//! `logctl cluster rebalance`: shows the moves that would balance the cluster, and makes them.
+//! `logctl cluster rebalance`: plans and starts the reassignments that balance the cluster.
 //!
-//! Promise: `plan` changes nothing. A move that was refused is shown with the reason, and the command fails.
+//! `plan` changes nothing. A rejected reassignment is shown with the reason, and the command fails.
 
 use clap::{Args, Subcommand, ValueEnum};
 use indicatif::HumanBytes;
@@ -60,7 +60,7 @@ struct Move {
 #[derive(Debug, Serialize)]
 struct Moves {
     moves: Vec<Move>,
-    /// Only of a rebalance by load.
+    /// Present only for a rebalance by load.
     #[serde(flatten)]
     forecast: Option<Forecast>,
 }

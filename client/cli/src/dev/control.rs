@@ -1,4 +1,5 @@
-//! `logctl dev kill` and `logctl dev start`: ends or restarts one broker while the others serve.
+//! `logctl dev kill` and `logctl dev start`: stop, pause or restart one broker while the others
+//! keep serving.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::state;
 use super::status;
 use super::up::bring_up;
 
-/// The kernel needs a moment to pause a process or to let it go on.
+/// The kernel needs a moment to pause or resume a process.
 const PAUSED_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

@@ -1,6 +1,7 @@
 //! `logctl dev down`: stops all brokers, and removes the cluster if asked.
 //!
-//! Promise: brokers are asked first and have time to finish; only what this family has made is removed.
+//! Brokers get SIGTERM first and have time to shut down. Only files that `logctl dev` created are
+//! removed.
 
 use std::fs;
 use std::io;
@@ -19,10 +20,10 @@ use super::process::{Life, Process};
 use super::state::{self, Cluster, Node};
 use super::up::spinner;
 
-/// A broker gives itself 30 seconds to finish what is in flight, and 5 more before it ends anyhow.
+/// A broker allows 30 seconds for requests in flight, and exits unconditionally 5 seconds later.
 pub(super) const STOP_WITHIN: Duration = Duration::from_secs(40);
 
-/// Ending after SIGKILL is the kernel's affair: a disk that hangs may hold it up.
+/// Even after SIGKILL, a hung disk can delay a process's exit.
 const KILLED_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
@@ -120,7 +121,7 @@ async fn stop_nodes(nodes: &[Node], within: Duration) -> Result<Vec<Ended>, Fail
     Ok(ended.collect())
 }
 
-/// Asks all, waits for all, and kills who has not ended by then.
+/// Sends SIGTERM to all processes, waits for them, and kills those that still run after `timeout`.
 ///
 /// # Errors
 /// If one cannot be signalled, or is still there after SIGKILL.
@@ -173,7 +174,7 @@ fn remove(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
     gone(fs::remove_dir_all(&certificates)).map_err(|error| {
         Failure::io(&format!("cannot remove {}", certificates.display()), &error)
     })?;
-    // The state is last: until then the command can be given again.
+    // The state file is removed last, so that the command can be repeated after a failure.
     for file in [
         home.client_properties(),
         home.s3_key_file(),
@@ -204,7 +205,7 @@ mod tests {
         let mut command = Command::new("sh");
         command.args(["-c", script]).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        // It says when it is ready for signals.
+        // The script prints a line once its signal handler is installed.
         let mut out = child.stdout.take().unwrap();
         io::Read::read_exact(&mut out, &mut [0; 1]).unwrap();
         let process = Process::of(child.id()).unwrap();

@@ -1,9 +1,8 @@
-//! Starts a broker that stays when we end, and watches it until it is ready.
+//! Starts a broker process that outlives `logctl`.
 //!
-//! Promise: a broker that ends at its start is reported with what it said since; ports are checked
-//! before any broker is started.
-//!
-//! Not here: which brokers to start.
+//! A broker that exits during startup is reported with the last lines that it logged since that
+//! start. Ports are checked before any broker is started. The callers choose which brokers to
+//! start.
 
 use std::env;
 use std::fs::{self, File, OpenOptions};
@@ -22,7 +21,7 @@ use super::secure;
 use super::settings;
 use super::state::{Cluster, Node};
 
-/// Lines of a broker's log that say why it ended, and how far back they are looked for.
+/// Limits on the end of a broker's log that is shown to explain why it exited.
 const LAST_WORDS_LINES: usize = 10;
 const LAST_WORDS_BYTES: u64 = 16 << 10;
 
@@ -60,7 +59,7 @@ impl Binary {
 }
 
 /// # Errors
-/// If a port is taken, by whomever.
+/// If a port is in use.
 pub fn check_ports(nodes: &[&Node]) -> Result<(), Failure> {
     for node in nodes {
         for (name, port) in node.ports.named() {
@@ -91,7 +90,7 @@ pub struct Started {
 }
 
 impl Started {
-    /// The failure to report if it has ended.
+    /// Returns the failure to report if the broker has exited.
     pub fn ended(&mut self) -> Option<Failure> {
         let status = self.child.try_wait().ok()??;
         Some(self.ended_with(status))
@@ -156,10 +155,10 @@ fn arguments(home: &Path, cluster: &Cluster, node: &Node, bootstrap: bool) -> Ve
     arguments
 }
 
-/// Starts one broker. It may end a moment later: ask [`Started::ended`].
+/// Starts one broker. It may exit a moment later, which [`StartedBroker::exit_failure`] detects.
 ///
 /// # Errors
-/// If its folder or its log cannot be made, or no process.
+/// If its directory, its log file or its process cannot be created.
 pub fn spawn(
     home: &Home,
     logd: &Path,
@@ -204,7 +203,7 @@ pub fn spawn(
         .stderr(out);
     let mut child = command.spawn().map_err(cannot)?;
     let Some(process) = Process::of(child.id()) else {
-        // Without its identity nobody could stop it later.
+        // Without its pid and start time, no later command could stop it.
         child.kill().ok();
         let message = format!(
             "cannot start node {number}: /proc does not show process {}",
@@ -230,8 +229,8 @@ pub struct Detached {
     program: Vec<std::ffi::OsString>,
 }
 
-/// Leaves the terminal's session, so that neither Ctrl-C nor its end reaches the broker, and
-/// becomes the broker's process. Returns only on failure.
+/// Leaves the terminal's session, so that neither Ctrl-C nor a hangup reaches the broker, and
+/// replaces this process with the broker. Returns only on failure.
 pub fn become_broker(detached: &Detached) -> Failure {
     let Some((program, arguments)) = detached.program.split_first() else {
         return Failure::usage("which program?");

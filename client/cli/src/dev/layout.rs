@@ -1,17 +1,17 @@
 //! The files of a local cluster, and the ports of its brokers. Pure.
 //!
-//! Promise: everything in a cluster's folder has a name from here, so that a clean-up knows what
-//! belongs to the cluster.
+//! Every file in a cluster's directory is named here, so that a cleanup knows what belongs to the
+//! cluster.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// More brokers show nothing new on one machine; with fewer than ten, no two ports are the same.
+/// More brokers add nothing on one machine, and up to this number no two ports collide.
 pub const NODES_MAX: u16 = 9;
 
-/// Who may do everything in a closed cluster.
+/// The super user of a secured cluster.
 pub const ADMIN: &str = "admin";
 
 /// The default Kafka port of the first broker.
@@ -26,11 +26,12 @@ const S3_PORT: u16 = 9000;
 /// The first broker's schema registry port in a cluster with the default ports.
 const SCHEMA_REGISTRY_PORT: u16 = 8081;
 
-/// From a broker's Kafka port to the first broker's admin port, and from one admin port to the next.
+/// The offset from the first broker's Kafka port to its admin port, and the step between the
+/// brokers' admin ports.
 const ADMIN_DISTANCE: u16 = 9644 - KAFKA_PORT;
 const ADMIN_STEP: u16 = 10;
 
-/// The highest port that `--base-port` may name: behind it the last broker's ports would not fit.
+/// The highest value of `--base-port` for which the last broker's ports still fit in 16 bits.
 pub const BASE_PORT_MAX: u16 = u16::MAX - ADMIN_DISTANCE - ADMIN_STEP * NODES_MAX;
 
 /// What a broker listens on, all on loopback.
@@ -51,8 +52,8 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Of a broker, counted from 1: 9092, 9644 and 9645 for the first, if `base` is 9092; 9093, 9654 and 9655
-    /// for the second.
+    /// The ports of broker `node`, counted from 1. If `base` is 9092, the first broker has 9092,
+    /// 9644 and 9645, and the second 9093, 9654 and 9655.
     pub fn of(base: u16, node: u16) -> Ports {
         let admin = base + ADMIN_DISTANCE + ADMIN_STEP * (node - 1);
         Ports {
@@ -65,7 +66,8 @@ impl Ports {
         }
     }
 
-    /// As [`Ports::of`], with a ZooKeeper port: from 2181 on if `base` is 9092, otherwise the one after the RPC port.
+    /// Like [`Ports::for_node`], plus a ZooKeeper port: from 2181 on if `base` is 9092, otherwise
+    /// the one after the RPC port.
     pub fn with_zookeeper(base: u16, node: u16) -> Ports {
         let ports = Ports::of(base, node);
         let zookeeper = match base {
@@ -94,7 +96,7 @@ impl Ports {
         }
     }
 
-    /// Each with the name of what listens there.
+    /// Returns each port with the name of its service.
     pub fn named(self) -> impl Iterator<Item = (&'static str, u16)> {
         let always = [
             ("kafka", self.kafka),
@@ -112,19 +114,19 @@ impl Ports {
     }
 }
 
-/// Where everything listens.
+/// The address on which all brokers listen.
 pub const LOOPBACK: &str = "127.0.0.1";
 
-/// As it is written in settings and by clients.
+/// Formats a loopback address as `host:port`.
 pub fn local(port: u16) -> String {
     format!("{LOOPBACK}:{port}")
 }
 
-/// The folder of a cluster, as the user named it.
+/// The directory of a local cluster, as the user specified it.
 #[derive(Clone, Debug)]
 pub struct Home(PathBuf);
 
-/// The default folder.
+/// The default cluster directory.
 pub const HOME: &str = "./.logd";
 
 impl Home {
@@ -144,7 +146,7 @@ impl Home {
         self.0.join("settings.json")
     }
 
-    /// A closed cluster's authority, with everybody's certificates.
+    /// The CA directory of a secured cluster, with all its certificates.
     pub fn pki(&self) -> PathBuf {
         self.0.join("pki")
     }
@@ -154,7 +156,7 @@ impl Home {
         self.pki().join(ADMIN)
     }
 
-    /// How Java's clients get into a closed cluster.
+    /// The configuration with which Java clients connect to a secured cluster.
     pub fn client_properties(&self) -> PathBuf {
         self.0.join("client.properties")
     }
@@ -169,7 +171,7 @@ impl Home {
         self.0.join("s3.env")
     }
 
-    /// Everything of one broker.
+    /// The directory of one broker.
     pub fn node(&self, node: u16) -> PathBuf {
         self.0.join(format!("node-{node}"))
     }
@@ -178,12 +180,12 @@ impl Home {
         self.node(node).join("data")
     }
 
-    /// What the broker prints.
+    /// The file that receives the broker's stdout and stderr.
     pub fn log(&self, node: u16) -> PathBuf {
         self.node(node).join("log")
     }
 
-    /// A command of this family for this cluster, to be tried next.
+    /// Formats a `logctl dev` command for this cluster, for use in a hint.
     pub fn command(&self, words: &str) -> String {
         match self.0 == Path::new(HOME) {
             true => format!("logctl dev {words}"),

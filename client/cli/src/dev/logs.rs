@@ -1,7 +1,7 @@
-//! `logctl dev logs`: what brokers print, the last of it or as it comes.
+//! `logctl dev logs`: prints the end of the brokers' logs, and optionally follows them.
 //!
-//! Promise: lines come whole, each with the broker it is from where there are several; at most
-//! [`TAIL_BYTES_MAX`] of a log are read to find its last lines.
+//! Only complete lines are printed, prefixed with the node number if there are several brokers. At
+//! most [`TAIL_BYTES_MAX`] of a log are read to find its last lines.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -20,7 +20,7 @@ use super::state;
 
 const TAIL_BYTES_MAX: u64 = 4 << 20;
 
-/// Most bytes read from one log before the next has its turn.
+/// The maximum number of bytes read from one log before moving to the next.
 const CHUNK_BYTES: u64 = 256 << 10;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -125,7 +125,7 @@ impl Log {
         }
     }
 
-    /// The last lines of what is there.
+    /// Returns the last lines of the file.
     fn last(&mut self, lines: usize) -> io::Result<String> {
         let end = File::open(&self.path)?.metadata()?.len();
         self.read_to = end.saturating_sub(TAIL_BYTES_MAX);
@@ -139,11 +139,11 @@ impl Log {
         Ok(all.split_off(all.len().saturating_sub(lines)).concat())
     }
 
-    /// What has come since.
+    /// Returns the lines that were appended since the last read.
     fn next(&mut self) -> io::Result<String> {
         let end = File::open(&self.path)?.metadata()?.len();
         if end < self.read_to {
-            // Somebody has emptied it.
+            // The file was truncated.
             self.read_to = 0;
         }
         self.whole_lines(CHUNK_BYTES)
@@ -158,7 +158,7 @@ impl Log {
             .iter()
             .rposition(|byte| *byte == b'\n')
             .map_or(0, |at| at + 1);
-        // A line longer than all that is read at once comes in pieces.
+        // A line longer than `bytes_max` is returned in pieces.
         let length = if bytes.len() as u64 == bytes_max && whole == 0 {
             bytes.len()
         } else {

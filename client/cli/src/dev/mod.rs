@@ -1,9 +1,9 @@
 //! `logctl dev`: a cluster on this machine, whose brokers are processes that outlive the command.
 //!
-//! Promise: nothing but `logd` is needed; if a broker ends at its start, the last lines of its log
-//! are shown; no process is signalled and no file removed that is not the cluster's.
+//! Only the `logd` binary is needed. If a broker exits during startup, the last lines of its log
+//! are shown. No process is signalled and no file is removed unless it belongs to the cluster.
 //!
-//! Not here: what brokers do, and settings, which they take from the environment as always.
+//! The brokers take their settings from the environment as usual.
 
 mod layout;
 mod process;

@@ -1,6 +1,7 @@
-//! Asks a broker whether it is ready: one GET on its admin port.
+//! Checks whether a broker is ready, with one GET request to its admin port.
 //!
-//! Promise: an answer, or none, within [`TIMEOUT`]; a broker that is paused accepts and says nothing.
+//! The check gives up after [`TIMEOUT`], because a paused broker accepts the connection but never
+//! responds.
 
 use std::time::Duration;
 
@@ -8,13 +9,13 @@ use logd_client_tools::properties::http::{StatusCode, probe};
 
 use super::layout::local;
 
-/// The page is a line from memory: a broker that needs longer is not well.
+/// The response is one line served from memory, so a healthy broker needs far less.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Readiness {
     Ready,
-    /// What it says instead, such as `recovering 3/9 partitions`.
+    /// The broker's status line, such as `recovering 3/9 partitions`.
     NotYet(String),
     Silent,
 }

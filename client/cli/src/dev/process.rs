@@ -1,7 +1,7 @@
-//! A process that outlives the command that started it, found again by the next one.
+//! A process that outlives the command that started it, and that later commands can find again.
 //!
-//! Promise: a process is its number *and* the moment of its start, so that another process that got
-//! the same number later is never signalled. Linux only, as the broker.
+//! A process is identified by its pid *and* its start time, so a later process that reuses the pid
+//! is never signalled. Like the broker, this works only on Linux.
 
 use std::fs;
 use std::io;
@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde::{Deserialize, Serialize};
 
-/// How often to look whether a process has ended.
+/// How often to check whether a process has exited.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
     pub pid: i32,
-    /// Identifies the machine's boot, since the clock begins again with each.
+    /// The machine's boot ID. Start times count from the boot.
     boot: String,
-    /// Ticks of that clock at the process's start.
+    /// The process's start time, in clock ticks since the boot.
     started_ticks: u64,
 }
 
@@ -30,7 +30,7 @@ pub enum Life {
     Gone,
 }
 
-/// What `/proc/PID/stat` says.
+/// The fields that are needed from `/proc/PID/stat`.
 struct Stat {
     state: char,
     threads: u32,
@@ -42,7 +42,8 @@ impl Stat {
         match self.state {
             // The first thread has ended, and others still hold files and ports.
             'Z' if self.threads > 1 => Life::Runs,
-            // Ended, and nobody has asked how: in a container without an init, nobody ever does.
+            // The process has exited but was not reaped. In a container without an init process it
+            // never is.
             'Z' | 'X' | 'x' => Life::Gone,
             'T' | 't' => Life::Paused,
             _ => Life::Runs,
@@ -54,7 +55,8 @@ fn stat(pid: i32) -> Option<Stat> {
     parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
-/// The program's name stands in brackets and may itself contain some; behind it are the third field and on.
+/// The second field is the program's name in parentheses, and may itself contain some, so parsing
+/// starts after the last one.
 fn parse_stat(line: &str) -> Option<Stat> {
     let (_, rest) = line.rsplit_once(") ")?;
     let mut fields = rest.split_whitespace();
@@ -71,7 +73,7 @@ fn boot() -> Option<String> {
 }
 
 impl Process {
-    /// One that was just started, and that nobody has waited for yet.
+    /// Identifies a process that was just started and has not been reaped.
     pub fn of(pid: u32) -> Option<Process> {
         let pid = i32::try_from(pid).ok()?;
         Some(Process {
@@ -91,7 +93,7 @@ impl Process {
         self.life() == Life::Gone
     }
 
-    /// `None` if it cannot be told.
+    /// `None` if it cannot be determined.
     pub fn uptime(&self) -> Option<Duration> {
         let since_boot = fs::read_to_string("/proc/uptime").ok()?;
         let since_boot: f64 = since_boot.split_whitespace().next()?.parse().ok()?;
@@ -99,7 +101,8 @@ impl Process {
         Duration::try_from_secs_f64((since_boot - started).max(0.0)).ok()
     }
 
-    /// Signals this process and never another. One that is gone needs no signal.
+    /// Signals this process, and never another one with the same pid. Does nothing if it has
+    /// exited.
     ///
     /// # Errors
     /// If it belongs to another user.
@@ -108,8 +111,8 @@ impl Process {
             return Ok(());
         };
         let sent = pidfd_open(pid, PidfdFlags::empty()).and_then(|handle| {
-            // The handle stays with the process for which it was opened: checked after opening, it
-            // cannot be another one.
+            // A pidfd always refers to the process for which it was opened. Checking the identity
+            // after opening it therefore rules out pid reuse.
             match self.is_gone() {
                 true => Ok(()),
                 false => pidfd_send_signal(&handle, signal),
@@ -121,7 +124,7 @@ impl Process {
         }
     }
 
-    /// Whether it ends within the time.
+    /// Waits for the process to exit. Returns false if it still runs after `time`.
     pub async fn ends_within(&self, time: Duration) -> bool {
         let begun = Instant::now();
         while !self.is_gone() {
@@ -175,7 +178,7 @@ mod tests {
         }
         process.signal(Signal::KILL).unwrap();
         assert!(process.ends_within(Duration::from_secs(60)).await);
-        // Nobody has waited for it: it has ended all the same, and a signal to it is no error.
+        // The process is a zombie, which counts as exited. Signalling it is not an error.
         process.signal(Signal::TERM).unwrap();
         child.wait().unwrap();
         process.signal(Signal::TERM).unwrap();
@@ -194,7 +197,7 @@ mod tests {
         };
         for gone in [before, earlier] {
             assert!(gone.is_gone());
-            // It would end this test.
+            // If the signal were delivered, it would kill this test.
             gone.signal(Signal::KILL).unwrap();
         }
     }

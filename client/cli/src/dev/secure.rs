@@ -1,8 +1,8 @@
-//! What a closed cluster has and an open one has not: certificates, settings that ask for them, and a file for Java.
+//! The additional files and settings of a secured local cluster: certificates, the broker settings
+//! that require them, and a configuration file for Java clients.
 //!
-//! Promise: whoever may read the cluster's folder is its administrator; nobody else is let in.
-//!
-//! Not here: how certificates are made (`ca`).
+//! Anyone who can read the cluster's directory can act as its administrator, and no one else can
+//! connect. The certificates are created by the `ca` module.
 
 use std::path::Path;
 
@@ -29,7 +29,8 @@ pub fn add_broker(home: &Home, node: u16) -> Result<(), Failure> {
     ca::for_broker(&home.pki(), &broker(node), &hosts())
 }
 
-/// Certificates for all brokers and for the administrator, and how Java's clients use them.
+/// Creates certificates for all brokers and for the administrator, and the configuration file for
+/// Java clients.
 pub fn make(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
     let pki = home.pki();
     let brokers: Vec<String> = cluster.nodes.iter().map(|n| broker(n.node)).collect();
@@ -54,7 +55,7 @@ fn properties(bootstrap: &str, pki: &Path) -> String {
     )
 }
 
-/// How the administrator connects; `None` if the cluster is open.
+/// The administrator's TLS configuration. `None` if the cluster is unsecured.
 pub fn tls(home: &Home, cluster: &Cluster) -> Result<Option<Tls>, Failure> {
     if !cluster.secure {
         return Ok(None);
@@ -66,7 +67,7 @@ pub fn tls(home: &Home, cluster: &Cluster) -> Result<Option<Tls>, Failure> {
     Ok(Some(tls))
 }
 
-/// What a broker finds in its environment.
+/// The environment variables that secure a broker.
 pub fn settings(home: &Home, node: u16) -> Result<Vec<(&'static str, String)>, Failure> {
     let folder = absolute(&home.pki().join(broker(node)))?;
     let file = |name| format!("{folder}/{name}");
@@ -83,7 +84,7 @@ pub fn settings(home: &Home, node: u16) -> Result<Vec<(&'static str, String)>, F
     ])
 }
 
-/// Brokers and programs are started elsewhere.
+/// Returns the absolute path, because brokers and clients may run in another working directory.
 pub fn absolute(path: &Path) -> Result<String, Failure> {
     let found = std::fs::canonicalize(path);
     let found = found.map_err(|error| Failure::io(&path.display().to_string(), &error))?;

@@ -45,7 +45,7 @@ pub fn apply(home: &Home, broker: &mut Command) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Names the saved settings that this shell does not show.
+/// Prints the names of the saved settings that are not set in this shell's environment.
 pub fn announce(home: &Home, out: Out) -> Result<(), Failure> {
     let names = saved(home)?.into_keys();
     let names: Vec<_> = names.filter(|name| env::var_os(name).is_none()).collect();

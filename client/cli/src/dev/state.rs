@@ -1,6 +1,7 @@
-//! What the commands of this family tell each other: `cluster.json`.
+//! `cluster.json`, the state that the `logctl dev` commands share.
 //!
-//! Promise: the file is whole or not there; two commands that change a cluster do not work at the same time.
+//! The file is replaced atomically, and a lock keeps two commands from changing a cluster at the
+//! same time.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,14 +15,14 @@ use serde::{Deserialize, Serialize};
 use super::layout::{Home, NODES_MAX, Ports, local};
 use super::process::Process;
 
-/// A file is read by the version that wrote it, or refused.
+/// The format version. A file with another version is rejected.
 const VERSION: u32 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     version: u32,
     pub base_port: u16,
-    /// It has TLS on all ports, and asks who connects.
+    /// Whether the cluster uses TLS on all ports and requires authentication.
     #[serde(default)]
     pub secure: bool,
     pub nodes: Vec<Node>,
@@ -35,7 +36,7 @@ pub struct Node {
     pub ports: Ports,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
-    /// Its process when it was last started; that may have ended since.
+    /// The process of its last start, which may have exited since.
     pub process: Option<Process>,
 }
 
@@ -84,7 +85,7 @@ impl Cluster {
         Some(node)
     }
 
-    /// What clients are given.
+    /// The bootstrap addresses for Kafka clients.
     pub fn bootstrap(&self) -> String {
         let all = self.nodes.iter().map(|node| local(node.ports.kafka));
         all.collect::<Vec<_>>().join(",")
@@ -137,7 +138,7 @@ impl Cluster {
         (!urls.is_empty()).then(|| urls.join(","))
     }
 
-    /// What brokers are given to find each other.
+    /// The seed addresses with which brokers find each other.
     pub fn seeds(&self) -> String {
         let all = self.nodes.iter().map(|node| local(node.ports.rpc));
         all.collect::<Vec<_>>().join(",")
@@ -160,10 +161,10 @@ impl Cluster {
     }
 }
 
-/// The cluster of a folder.
+/// Reads the state of the cluster in a directory.
 ///
 /// # Errors
-/// If there is none, or its file is not ours.
+/// If there is no cluster, or its file cannot be parsed or has another version.
 pub fn read(home: &Home) -> Result<Cluster, Failure> {
     find(home)?.ok_or_else(|| {
         Failure::not_found(format!("there is no cluster in {home}"))
@@ -207,7 +208,8 @@ pub fn write(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
     written.map_err(|error| Failure::io(&format!("cannot write {}", path.display()), &error))
 }
 
-/// Held by a command that changes the cluster; given back when dropped.
+/// The lock on a cluster's directory, which a command holds while it changes the cluster. Dropping
+/// it unlocks.
 #[derive(Debug)]
 #[must_use = "the folder is free again when this is dropped"]
 pub struct Lock(File);
@@ -220,7 +222,7 @@ impl Drop for Lock {
 }
 
 /// # Errors
-/// If another command has it, or there is no such folder.
+/// If another command holds the lock, or the directory does not exist.
 pub fn lock(home: &Home) -> Result<Lock, Failure> {
     let what = format!("cannot open {home}");
     let folder = File::open(home.path()).map_err(|error| match error.kind() {

@@ -1,6 +1,6 @@
 //! `logctl dev status`, and the rows that other commands show when they are done.
 //!
-//! Promise: what is shown was looked at now, not remembered.
+//! The status is always probed afresh, never taken from the state file.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::secure;
 use super::state::{self, Cluster, Node};
 use crate::operator::Operator;
 
-/// A broker that is ready answers at once.
+/// A broker that is ready responds immediately.
 const ASKED_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -61,7 +61,7 @@ pub struct Row {
     node: u16,
     state: State,
     witness: bool,
-    /// What the cluster calls it, which `topic describe` shows; absent if nobody can be asked.
+    /// The broker ID, as `topic describe` shows it. Absent if no broker responds.
     broker_id: Option<i32>,
     pid: Option<i32>,
     kafka: String,
@@ -74,7 +74,7 @@ pub struct Row {
     #[serde(skip_serializing_if = "Option::is_none")]
     schema_registry: Option<String>,
     uptime_seconds: Option<u64>,
-    /// What the broker says of itself; absent if it says nothing.
+    /// The broker's readiness line. Absent if it does not respond.
     readiness: Option<String>,
     data: String,
     log: String,
@@ -151,7 +151,7 @@ impl Shown for Status {
     }
 }
 
-/// `59s`, `2m03s`, `5h07m`, `3d04h`.
+/// Formats a duration as `59s`, `2m03s`, `5h07m` or `3d04h`.
 fn span(seconds: u64) -> String {
     let (minutes, hours) = (seconds / 60, seconds / 3600);
     match seconds {
@@ -162,7 +162,7 @@ fn span(seconds: u64) -> String {
     }
 }
 
-/// As it is now.
+/// Probes the current status of all brokers.
 pub async fn of(home: &Home, cluster: &Cluster) -> Status {
     let mut nodes = Vec::new();
     for node in &cluster.nodes {
@@ -187,15 +187,15 @@ pub async fn of(home: &Home, cluster: &Cluster) -> Status {
     }
 }
 
-/// One broker alone.
+/// Like [`cluster_status`], but keeps only one broker's row.
 pub async fn of_one(home: &Home, cluster: &Cluster, node: u16) -> Status {
     let mut status = of(home, cluster).await;
     status.nodes.retain(|row| row.node == node);
     status
 }
 
-/// By broker-to-broker address, those of dead brokers too; empty if none of the running brokers
-/// answers.
+/// Returns the broker IDs by inter-broker address, including those of dead brokers. Empty if none
+/// of the running brokers responds.
 async fn broker_ids(up: Vec<String>, tls: Option<Tls>) -> HashMap<String, i32> {
     let told = Operator::at(up, ASKED_WITHIN, tls).cluster().await;
     let brokers = told.map(|cluster| cluster.brokers).unwrap_or_default();
@@ -209,7 +209,7 @@ async fn row(home: &Home, node: &Node) -> Row {
         Some(_) => readiness(node.ports.admin).await,
         None => Readiness::Silent,
     };
-    // Looked at again: it may have ended while it was asked.
+    // Check the process again, because it may have exited during the probe.
     let life = process.map_or(Life::Gone, |process| process.life());
     let process = process.filter(|_| life != Life::Gone);
     Row {

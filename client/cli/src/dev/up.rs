@@ -1,7 +1,7 @@
-//! `logctl dev up`: all brokers of a local cluster, ready.
+//! `logctl dev up`: starts all brokers of a local cluster and waits until they are ready.
 //!
-//! Promise: when it succeeds every broker says that it is ready. When it fails, it stops what it
-//! has started, except for brokers that are merely slow: those go on.
+//! On failure it stops the brokers that it has started, except after a timeout: slow brokers keep
+//! running.
 
 use std::fs;
 use std::path::Path;
@@ -25,7 +25,8 @@ use super::settings;
 use super::state::{self, Cluster, Node};
 use super::status::{self, Status};
 
-/// A new broker needs a second; one with much to recover says so and is waited for with `--timeout`.
+/// A new broker needs about a second. One with much to recover reports its progress, and may need a
+/// longer `--timeout`.
 pub(super) const READY_WITHIN: Duration = Duration::from_secs(60);
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -56,7 +57,7 @@ pub struct Options {
     binary: Binary,
 }
 
-/// The brokers, and what to do with them.
+/// The output of `dev up`: the brokers, and commands to try next.
 #[derive(Debug, Serialize)]
 struct Up {
     #[serde(flatten)]
@@ -64,7 +65,7 @@ struct Up {
     /// The URL of the first broker's web console, if it has one.
     console: Option<String>,
     next: Vec<String>,
-    /// For Java and Kafka's own tools, if the cluster is closed.
+    /// The configuration file for Java clients and Kafka's tools, if the cluster is secured.
     client_properties: Option<String>,
 }
 
@@ -88,7 +89,8 @@ impl Shown for Up {
     }
 }
 
-/// Commands to try next. `admin`: a closed cluster's certificates for its administrator.
+/// Commands to try next. `admin` is the directory with the administrator's certificates in a
+/// secured cluster.
 fn next(home: &Home, cluster: &Cluster, admin: Option<&str>) -> Vec<String> {
     let mut bootstrap = format!("export LOGCTL_BROKERS={}", cluster.bootstrap());
     if let Some(admin) = admin {
@@ -100,7 +102,7 @@ fn next(home: &Home, cluster: &Cluster, admin: Option<&str>) -> Vec<String> {
             "logctl topic create greetings".to_owned(),
             "echo hello | logctl produce greetings && logctl consume greetings -e".to_owned(),
         ],
-        // Of two replicas both are needed: nothing to kill.
+        // Two replicas are both needed for a majority, so killing a broker is not suggested.
         2 => vec![
             bootstrap,
             "logctl topic create orders -p 3 -r 2".to_owned(),
@@ -179,7 +181,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     let home_is = |error| Failure::io(&format!("cannot make {home}"), &error);
     fs::create_dir_all(home.path()).map_err(home_is)?;
     let _lock = state::lock(&home)?;
-    // Another command may have come between.
+    // Another command may have changed the cluster before the lock was taken.
     if state::find(&home)?.is_some_and(|now| now != stored) {
         let message = format!("another logctl command has changed the cluster in {home}");
         return Err(Failure::new(Exit::Failed, message).hint("try again"));
@@ -258,7 +260,8 @@ fn down_nodes(cluster: &Cluster) -> impl Iterator<Item = &Node> {
 /// Starts some brokers and waits until they are ready.
 ///
 /// # Errors
-/// If one ends, if somebody interrupts, or if it takes too long; the last leaves them running.
+/// If a broker exits, the user interrupts, or the timeout expires. Only a timeout leaves the
+/// brokers running.
 pub(super) async fn bring_up(
     context: &Context,
     home: &Home,
@@ -270,7 +273,7 @@ pub(super) async fn bring_up(
     let mut signals = Signals::listen();
     let mut started = Vec::new();
     let came = async {
-        // Also when none can be started, there is a log to look at.
+        // Written first, so that `dev logs` works even if no broker can be started.
         state::write(home, cluster)?;
         let (begun, within) = (Instant::now(), context.timeout_or(READY_WITHIN));
         // Broker ids are assigned in order of registration. The brokers of a new cluster therefore join one at a time,
@@ -350,7 +353,7 @@ async fn wait_ready(
     }
 }
 
-/// Moves on stderr while somebody watches.
+/// A spinner on stderr, which is hidden unless a user is watching.
 pub(super) fn spinner(out: Out) -> ProgressBar {
     let target = match out.is_watched() {
         true => ProgressDrawTarget::stderr(),

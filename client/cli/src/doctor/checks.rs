@@ -1,7 +1,7 @@
-//! What is wrong, and what to do about it. Pure.
+//! The checks of `logctl doctor`, each with its advice. Pure.
 //!
-//! Promise: one finding for each check, in the order in which a user should read them: what comes first often explains
-//! what comes later.
+//! Each check yields one finding. They are in the order in which a user should read them, because
+//! an earlier finding often explains a later one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,19 +12,21 @@ use serde::Serialize;
 
 use super::facts::{Cluster, Facts, Peer};
 
-/// Most things named in one finding.
+/// The maximum number of problems named in one finding.
 const NAMED_MAX: usize = 3;
 
-/// More than answers of slow brokers are inexact, and enough to put records into the wrong hour of a log.
+/// Larger than the measurement error with slow brokers, and large enough to put records into the
+/// wrong hour of a log.
 const CLOCKS_APART_MAX: Duration = Duration::from_secs(5);
 
-/// Each partition and each client needs some: with fewer, a broker refuses clients early.
+/// Every partition and every client needs file descriptors. With a lower limit, a broker soon
+/// refuses clients.
 const OPEN_FILES_MIN: u64 = 4096;
 
-/// Of the open files that a broker may have, as the alert LogdOpenFilesLow has it.
+/// The fraction of a broker's open file limit at which the alert LogdOpenFilesLow fires.
 const OPEN_FILES_SHARE_MAX: f64 = 0.9;
 
-/// Of a disk, as the alert LogdDiskLow has it.
+/// The fraction of free disk space at which the alert LogdDiskLow fires.
 const DISK_SHARE_MIN: f64 = 0.1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -34,7 +36,7 @@ pub enum State {
     /// Does not change the exit code.
     Warn,
     Bad,
-    /// Nobody told.
+    /// The brokers did not report the information.
     Unknown,
 }
 
@@ -75,7 +77,7 @@ impl Finding {
         }
     }
 
-    /// Bad if something was found, else fine.
+    /// Returns a bad finding if `problems` is not empty, and otherwise an ok one with `ok_detail`.
     pub fn of(check: &'static str, found: Vec<String>, advice: &str, fine: String) -> Finding {
         if found.is_empty() {
             return Finding::ok(check, fine);
@@ -97,7 +99,7 @@ fn some(found: &[String]) -> String {
     }
 }
 
-/// Judges what brokers tell operators. It is given its own name.
+/// A check of the admin API's responses. The first argument is the check's name.
 type Check = fn(&'static str, &Cluster) -> Finding;
 
 pub fn all(facts: &Facts) -> Vec<Finding> {
@@ -144,7 +146,7 @@ fn stale_seeds(cluster: &Cluster) -> Option<Finding> {
     })
 }
 
-/// No broker at an address, or a broker of the cluster that is dead.
+/// Reports bootstrap addresses without a broker, and dead brokers.
 fn brokers(facts: &Facts) -> Finding {
     const ADVICE: &str = "start the stopped brokers, or list running ones in --brokers or LOGCTL_BROKERS. If a broker \
          is running, check the firewall and that its listener (kafka.addr) is not bound to loopback";
@@ -173,7 +175,7 @@ fn brokers(facts: &Facts) -> Finding {
     }
 }
 
-/// Another port of a broker than Kafka's.
+/// Reports bootstrap addresses that are a broker's HTTP or inter-broker port.
 fn ports(facts: &Facts) -> Finding {
     const ADVICE: &str = "--brokers and LOGCTL_BROKERS take the Kafka listener, by default port 9092. 9644 is the \
          HTTP port, and 9645 is the inter-broker port with the admin API (--rpc)";
@@ -189,7 +191,7 @@ fn ports(facts: &Facts) -> Finding {
     }
 }
 
-/// TLS on one side only.
+/// Reports connections on which only one side uses TLS.
 fn tls(facts: &Facts) -> Finding {
     const SERVER: &str = "set --tls or LOGCTL_TLS to a CA certificate file, or to a directory with certificates for mTLS";
     const CLIENT: &str = "that listener is plaintext: set security.protocol=PLAINTEXT in the client, or give the \
@@ -215,7 +217,8 @@ fn tls(facts: &Facts) -> Finding {
     Finding::of("tls", clients.collect(), CLIENT, String::new())
 }
 
-/// Where brokers send clients, but this machine cannot go, or finds another broker: the first answer comes, and then nothing does.
+/// Reports advertised addresses that are unreachable from this machine or lead to another broker. A
+/// client then bootstraps successfully, and all its later requests fail.
 fn addresses(facts: &Facts) -> Finding {
     const ADVICE: &str = "clients connect to the addresses that brokers advertise (Kafka's advertised.listeners). \
          Give each broker an address of its own that clients can resolve and reach: --advertise HOST:PORT \

@@ -1,6 +1,6 @@
-//! What the doctor knows before it judges.
+//! Collects the information that the checks of `logctl doctor` evaluate.
 //!
-//! Promise: everything is asked at the same time, so the slowest answer is all that one waits for.
+//! The probes run concurrently, so the command waits only for the slowest one.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,31 +16,31 @@ use super::probe;
 use crate::disk_alarms::{self, DiskAlarms};
 use crate::operator::Operator;
 
-/// Who listens at an address.
+/// What listens at an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peer {
     Kafka(Kafka),
-    /// No connection, and why.
+    /// The connection failed, for this reason.
     Nobody(String),
-    /// A connection, and nothing on it that we know.
+    /// The connection succeeded, but no known protocol responded.
     Silent(String),
     Web,
-    /// A broker's port for brokers and operators.
+    /// A broker's inter-broker port, which serves the admin API.
     Operators,
     Tls,
 }
 
-/// What a broker tells every client.
+/// The metadata that a Kafka listener returns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kafka {
     pub cluster: String,
-    /// Where it sends clients, by broker.
+    /// The advertised address of each broker.
     pub brokers: BTreeMap<i32, String>,
     /// A broker that advertises this address, although another one responds here.
     pub misdirected: Option<i32>,
 }
 
-/// What operators are told.
+/// The responses of the admin API.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     pub brokers: Vec<api::Broker>,
@@ -54,18 +54,18 @@ pub struct Cluster {
 
 #[derive(Clone, Debug)]
 pub struct Facts {
-    /// What the user named.
+    /// The bootstrap addresses that the user gave, and what listens there.
     pub named: Vec<(String, Peer)>,
-    /// Where brokers send clients: the broker, the address, who is there.
+    /// Each broker's ID and advertised address, and what listens there.
     pub advertised: Vec<(i32, String, Peer)>,
-    /// Or why nobody tells.
+    /// The admin API's responses, or the reason why it could not be used.
     pub cluster: Result<Cluster, String>,
     /// `cluster` is an error because this user may not use the admin API, which is not a fault of the cluster.
     pub access_denied: bool,
 }
 
 impl Facts {
-    /// What the first broker that answered said.
+    /// The metadata from the first bootstrap broker that responded.
     pub fn kafka(&self) -> Option<&Kafka> {
         self.named.iter().find_map(|(_, peer)| match peer {
             Peer::Kafka(kafka) => Some(kafka),
@@ -139,7 +139,8 @@ async fn peers(
 }
 
 async fn cluster(context: &Context, mut operator: Operator) -> Result<Cluster, Failure> {
-    // The first question also connects, which would be taken for a difference of clocks.
+    // The clock is not read in the first request, because the time to connect would be mistaken for
+    // clock skew.
     let brokers = operator.cluster().await?.brokers;
     let health = operator.health().await?;
     let before = now_ms();

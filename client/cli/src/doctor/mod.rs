@@ -1,9 +1,9 @@
-//! `logctl doctor`: the usual mistakes, each with what to do.
+//! `logctl doctor`: checks for common mistakes and suggests a fix for each.
 //!
-//! Promise: it only reads. It ends with 0 if it found nothing wrong, and with 6 if it did, also if nobody answers. What
-//! it could not find out is `unknown`, not `ok`.
+//! The command changes nothing. It exits with 0 if it finds no problem, and with 6 if it finds one
+//! or no broker responds. A check that could not be made is `unknown`, not `ok`.
 //!
-//! Not here: what is wrong inside a healthy-looking cluster, such as slow requests, which metrics tell.
+//! Problems inside a cluster that looks healthy, such as slow requests, are left to the metrics.
 
 mod checks;
 mod facts;
@@ -23,7 +23,7 @@ use crate::mirror::health::MirrorHealth;
 use crate::operator::{Operator, Rpc};
 use crate::placement;
 
-/// A broker that needs longer than this to answer is a finding.
+/// A broker that takes longer to respond is reported.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Serialize)]

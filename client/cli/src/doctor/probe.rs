@@ -1,8 +1,7 @@
-//! Finds out what listens at an address.
+//! Detects which protocol listens at an address.
 //!
-//! Promise: it takes no longer than it is given, and sends nothing that changes anything.
-//!
-//! Not here: what that means ([`super::checks`]).
+//! A probe respects its timeout and changes nothing on the server. [`super::checks`] interprets the
+//! result.
 
 use std::time::Duration;
 
@@ -22,11 +21,11 @@ use crate::operator;
 /// What a browser would send.
 const HTTP: &[u8] = b"GET / HTTP/1.1\r\nHost: logctl\r\nConnection: close\r\n\r\n";
 
-/// The smallest hello of a TLS client: a record with a handshake message, which offers five ciphers. A server answers
-/// it with a hello or with an alert.
+/// A minimal TLS ClientHello that offers five cipher suites. A TLS server responds with a
+/// ServerHello or an alert.
 fn tls_hello() -> Vec<u8> {
     const HEAD: [u8; 11] = [0x16, 3, 1, 0, 53, 1, 0, 0, 49, 3, 3];
-    // They should be random, but no key is made of them.
+    // These bytes need not be random, because no key is derived from them.
     const RANDOM: [u8; 32] = [0; 32];
     const CIPHERS: [u8; 15] = [
         0, 0, 10, 0xc0, 0x2f, 0xc0, 0x30, 0, 0x9c, 0, 0x2f, 0, 0xff, 1, 0,
@@ -34,14 +33,15 @@ fn tls_hello() -> Vec<u8> {
     [&HEAD[..], &RANDOM, &CIPHERS].concat()
 }
 
-/// Who answers at `address`.
+/// Detects what listens at `address`.
 pub(super) async fn peer(address: &str, access: &Access, within: Duration) -> Peer {
-    // Half for Kafka's protocol, half for the others.
+    // Half of the time is for the Kafka protocol, and half for the other probes.
     let within = within / 2;
     match tokio::time::timeout(within, kafka(address, access, within)).await {
         Ok(Ok(kafka)) => Peer::Kafka(kafka),
         Ok(Err(RequestError::Connect { source, .. })) => Peer::Nobody(source.to_string()),
-        // It is a broker that speaks TLS or knows users, and says what it does not like.
+        // This is a broker with TLS or authentication, and the error says why it rejected the
+        // client.
         Ok(Err(error @ (RequestError::Tls { .. } | RequestError::Login { .. })))
             if access.tls.is_some() =>
         {
@@ -100,7 +100,7 @@ async fn is_another_broker(
     Ok(response.error_code == ErrorCode::RebootstrapRequired.code())
 }
 
-/// Somebody took the connection and does not speak Kafka's protocol.
+/// Probes an address that accepted the connection but does not speak the Kafka protocol.
 async fn other(address: &str, within: Duration, why: String) -> Peer {
     let (operators, http, tls) = tokio::join!(
         operator::knock(address.to_owned(), None, within, None),
@@ -121,7 +121,7 @@ pub async fn speaks_tls(address: &str, within: Duration) -> bool {
     matches!(response.as_deref(), Some([0x15 | 0x16, 3, ..]))
 }
 
-/// The first four bytes that come back.
+/// Sends `request` and returns the first four bytes of the response.
 async fn answer(address: &str, question: &[u8], within: Duration) -> Option<Vec<u8>> {
     let asked = async {
         let mut stream = TcpStream::connect(address).await.ok()?;

@@ -1,7 +1,7 @@
 //! `logctl group delete`.
 //!
-//! Promise: nothing is deleted before the user has seen what it is and said yes, or has given `--yes`. If one of the
-//! groups is not there or has members, nothing is deleted.
+//! Nothing is deleted until the user has seen the groups and confirmed, or has passed `--yes`. If
+//! one of the groups does not exist or has members, nothing is deleted.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ pub struct Options {
 #[derive(Debug, Serialize)]
 struct Deleted {
     group: String,
-    /// `deleted`, `failed`, or `kept` when somebody said no.
+    /// `deleted`, `failed`, or `kept` if the user declined.
     status: &'static str,
     error: Option<Problem>,
 }
@@ -90,7 +90,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     Ok(interrupted.unwrap_or_else(|| tally.exit()))
 }
 
-/// What would go: the topics in which the groups have committed offsets.
+/// Renders the table for the confirmation prompt, with the topics in which the groups have
+/// committed offsets.
 async fn stock(admin: &Admin, groups: &[String]) -> Result<String, Failure> {
     let mut table = Table::new(&["GROUP", ">PARTITIONS", "TOPICS"]);
     for id in groups {
@@ -110,11 +111,12 @@ async fn stock(admin: &Admin, groups: &[String]) -> Result<String, Failure> {
     Ok(table.render())
 }
 
-/// Why it was not deleted, if it was not.
+/// Deletes one group. Returns the failure, if any.
 async fn delete(admin: &Admin, signals: &mut Signals, id: &str) -> Option<Failure> {
     match changing(signals.next(), id, admin.delete_group(id)).await {
         Ok(Ok(())) => None,
-        // It was there a moment ago: somebody else has deleted it, or we have and the answer was lost.
+        // The group existed a moment ago. Either another client deleted it, or this one did and the
+        // response was lost.
         Ok(Err(error)) if error.kafka_code() == Some(ErrorCode::GroupIdNotFound) => None,
         Ok(Err(error)) => Some(refused(admin, id, error).await),
         Err(failure) => Some(failure),

@@ -1,6 +1,8 @@
-//! `logctl group delete-offsets`: a group that comes back to these partitions begins as if it were new.
+//! `logctl group delete-offsets`. A group that consumes these partitions again starts as if it were
+//! new.
 //!
-//! Promise: as `delete`. What was deleted is shown with its offsets, so that `seek` can bring it back.
+//! Like `group delete`, it asks for confirmation. The deleted offsets are shown, so that `group
+//! seek` can restore them.
 
 use clap::Args;
 use logctl_common::confirm;
@@ -30,9 +32,9 @@ pub struct Options {
 struct Deleted {
     topic: String,
     partition: i32,
-    /// Where the group was.
+    /// The offset that was committed before the deletion.
     committed_offset: i64,
-    /// `committed` before it is deleted, then `deleted`, `failed`, or `kept` when somebody said no.
+    /// `committed` before the deletion, then `deleted`, `failed`, or `kept` if the user declined.
     status: &'static str,
 }
 
@@ -109,7 +111,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     }
 }
 
-/// What is meant, of what a group has committed.
+/// Returns the group's committed offsets that the filter selects.
 async fn committed(
     admin: &Admin,
     id: &str,
@@ -133,7 +135,7 @@ async fn committed(
         .collect())
 }
 
-/// Returns what was refused.
+/// Returns the offsets that the broker refused to delete.
 async fn delete(
     admin: &Admin,
     id: &str,
@@ -145,7 +147,8 @@ async fn delete(
     match changing(Signals::listen().next(), id, change).await? {
         Ok(()) => Ok(Vec::new()),
         Err(AdminError::Offsets { refused, .. }) => Ok(refused),
-        // Its last offsets are gone, and it with them: an earlier attempt whose answer was lost did that.
+        // An earlier attempt, whose response was lost, deleted the group's last offsets and thereby
+        // the group.
         Err(error) if error.kafka_code() == Some(ErrorCode::GroupIdNotFound) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }

@@ -1,7 +1,7 @@
 //! `logctl group describe`.
 //!
-//! Promise: lag is never negative, and absent where a group has never committed: zero would say "has
-//! read everything".
+//! Lag is never negative. It is absent where a group has never committed, because zero would mean
+//! that the group has read everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +46,7 @@ pub(super) struct Described {
     /// The topics that the group may read and this user may not describe, as a phrase.
     #[serde(skip)]
     pub hidden: Option<String>,
-    /// The largest of the partitions with a commit.
+    /// The maximum over the partitions with a committed offset.
     pub lag_seconds: TimeLag,
     /// Why the timestamp of a record could not be read.
     #[serde(skip)]
@@ -129,7 +129,7 @@ impl Described {
         known.map(i64::unsigned_abs).sum()
     }
 
-    /// The group, its members, its partitions; a section nobody is in is left out.
+    /// Renders the tables of the group, its members and its partitions. Empty tables are omitted.
     fn sections(&self) -> String {
         let group = table_of(&[self.columns()]).wide_only(&["ASSIGNMENT-EPOCH"]);
         let members: Vec<_> = self.members.iter().map(Member::columns).collect();
@@ -256,7 +256,7 @@ impl Member {
     }
 }
 
-/// `orders:0,1 payments:4`.
+/// Formats partitions as `orders:0,1 payments:4`.
 fn partition_list(partitions: &[Assigned]) -> String {
     let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for assigned in partitions {
@@ -408,7 +408,8 @@ pub(super) async fn unknown(admin: &Admin, id: &str) -> Failure {
     }
 }
 
-/// Where partitions start or end. Topics may have been deleted since they were committed, and have none.
+/// Returns the start or end offsets of partitions. Those of deleted topics and those without a
+/// leader are omitted.
 async fn offsets(
     admin: &Admin,
     topics: &[TopicInfo],
@@ -426,7 +427,7 @@ async fn offsets(
     let wanted = wanted.filter(|(topic, partition)| there.contains(&(topic.as_str(), *partition)));
     let wanted: Vec<(String, i32)> = wanted.cloned().collect();
     let found = match admin.offsets(&wanted, at).await {
-        // Deleted between the two questions.
+        // The topic was deleted between the two requests.
         Err(ConsumeError::Metadata(MetadataError::UnknownTopic { .. })) => Vec::new(),
         result => result?,
     };
@@ -436,7 +437,7 @@ async fn offsets(
         .collect())
 }
 
-/// Puts together what was found out. Pure.
+/// Combines the responses into a report. Pure.
 fn described(
     group: GroupDescription,
     committed: &BTreeMap<(String, i32), i64>,
@@ -451,7 +452,7 @@ fn described(
     };
     let partitions = wanted.iter().map(|key| {
         let (committed, end) = (committed.get(key).copied(), ends.get(key).copied());
-        // The end was asked for later than the commit, but perhaps from a broker that lags behind.
+        // The end offset was fetched after the commit, but possibly from a broker that lags behind.
         let lag = committed
             .zip(end)
             .map(|(committed, end)| (end - committed).max(0));

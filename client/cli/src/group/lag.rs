@@ -1,10 +1,11 @@
-//! `logctl group lag`: a number for people, and an exit code for scripts.
+//! `logctl group lag`: shows each group's lag, with an exit code for scripts.
 //!
-//! Promise: it ends with 6 if a group is further behind than `--fail-above` allows, also if another group could not be
-//! looked at. What cannot be known does not count as read: it ends with 5.
+//! Exits with 6 if a group's lag exceeds `--fail-above`, even if another group could not be
+//! described. Unknown lag does not count as zero: the command then exits with 5.
 //!
-//! A partition that a member has and for which nothing is committed counts with all that it holds. Before anybody has
-//! committed anything in a partition and without members, nobody can tell that the group is to read it.
+//! An assigned partition without a committed offset counts with all its records. A partition that
+//! is neither assigned nor committed does not count, because nothing shows that the group is meant
+//! to read it.
 
 use std::collections::BTreeMap;
 
@@ -35,17 +36,17 @@ struct Lag {
     group: String,
     state: String,
     members: usize,
-    /// All that is to be read. `None` instead of zero if some topics are hidden.
+    /// The number of unread records. `None` instead of zero if some topics are hidden.
     lag: Option<u64>,
     #[serde(skip)]
     hidden: Option<String>,
-    /// Of these, what is in partitions without a committed offset.
+    /// The part of `lag` that is in partitions without a committed offset.
     uncommitted_lag: u64,
     /// The part of `lag` that the topics no longer have.
     deleted_unread: u64,
-    /// The partition with the most.
+    /// The partition with the largest lag.
     furthest: Option<Furthest>,
-    /// Partitions without a leader, whose lag nobody knows and which are not counted.
+    /// The number of partitions without a leader. Their lag is unknown and is not counted.
     unknown_partitions: usize,
     /// The age of the oldest record that counts in `lag`.
     lag_seconds: TimeLag,
@@ -186,7 +187,8 @@ async fn add_uncommitted_time_lags(
     group.timestamp_error = group.timestamp_error.take().or(error);
 }
 
-/// How many of these partitions exist: what is left of a deleted topic is nothing to be read.
+/// Counts how many of these partitions still exist. The leftover offsets of a deleted topic are not
+/// lag.
 async fn still_there(admin: &Admin, partitions: &[(String, i32)]) -> Result<usize, Failure> {
     let topics = admin.list_topics().await?;
     let is_there = |(name, index): &&(String, i32)| {
@@ -198,7 +200,7 @@ async fn still_there(admin: &Admin, partitions: &[(String, i32)]) -> Result<usiz
 }
 
 impl Lag {
-    /// `starts`: where partitions without a commit begin.
+    /// `starts` has the log start offsets of the partitions without a committed offset.
     fn new(group: Described, starts: &BTreeMap<(String, i32), i64>, unknown: usize) -> Lag {
         let (mut committed_lag, mut uncommitted_lag) = (0, 0);
         let deleted_unread = group.deleted_unread();
@@ -242,7 +244,7 @@ impl Lag {
         }
     }
 
-    /// What is wrong, if anything is.
+    /// Returns a failure if the lag exceeds the limit or is not fully known.
     fn judge(&self, fail_above: Option<u64>) -> Option<Failure> {
         let id = &self.group;
         if let Some((lag, most)) = self.lag.zip(fail_above).filter(|(lag, most)| lag > most) {

@@ -1,7 +1,7 @@
-//! `logctl group`: who reads together, how far they have got, and where they go on. One file per thing that can be
-//! done; here is what these have in common.
+//! `logctl group`: lists, describes and deletes consumer groups, shows their lag and resets their
+//! offsets. Each subcommand has its own module, and this one holds their shared helpers.
 //!
-//! Promise: a change that is interrupted says that it may have happened.
+//! A change that is interrupted reports that it may still have been applied.
 
 mod config;
 mod delete;
@@ -22,7 +22,7 @@ use logd_client_core::{Admin, ErrorCode, GroupDescription};
 
 use crate::interrupt;
 
-/// Most members that an error names.
+/// The maximum number of members named in an error.
 const MEMBERS_MAX: usize = 5;
 
 #[derive(Debug, Subcommand)]
@@ -63,7 +63,8 @@ fn some(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-/// Why a group cannot be changed, if it has members: they would go on where they are, and commit that.
+/// Returns a failure if the group has members. They would continue from their own positions and
+/// commit those.
 fn in_use(group: &GroupDescription) -> Option<Failure> {
     if matches!(group.state.as_str(), "Empty" | "Dead") {
         return None;
@@ -89,7 +90,8 @@ fn in_use(group: &GroupDescription) -> Option<Failure> {
     )
 }
 
-/// What a broker's refusal means. Somebody may have joined since we looked.
+/// Explains a change that the broker rejected. A member may have joined since the group was
+/// described.
 async fn refused(admin: &Admin, id: &str, error: AdminError) -> Failure {
     match error.kafka_code() {
         Some(
@@ -102,7 +104,8 @@ async fn refused(admin: &Admin, id: &str, error: AdminError) -> Failure {
     in_use.unwrap_or_else(|| error.into())
 }
 
-/// Waits for a change. Who interrupts it, or gets no answer, learns that it may have happened.
+/// Waits for a change. If it is interrupted or gets no response, the failure says that it may have
+/// been applied.
 async fn changing(
     interrupted: impl Future<Output = Exit>,
     group: &str,

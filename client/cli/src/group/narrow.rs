@@ -1,4 +1,4 @@
-//! `--topic` and `--partition`: which of a group's partitions are meant.
+//! The `--topic` and `--partition` options, which select some of a group's partitions.
 
 use clap::Args;
 use logctl_common::args::{self, PartitionName};
@@ -26,7 +26,7 @@ impl Narrow {
             || self.partitions.iter().any(named)
     }
 
-    /// What was named and is not among `known`, in words.
+    /// Describes the first selected topic or partition that is not in `known`.
     pub fn missing<'a>(
         &self,
         known: impl Iterator<Item = &'a (String, i32)> + Clone,

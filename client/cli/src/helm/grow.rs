@@ -9,7 +9,8 @@ use super::release::Release;
 use crate::operator::{Operator, retry_unavailable};
 use crate::watch::{Step, until_over};
 
-/// `previous` is the number of pods before the upgrade. Without it, this may be an installation or a repair, which must not fail.
+/// `previous` is the number of pods before the upgrade. If it is unknown, this may be an
+/// installation or a repair, so a failure is only a warning.
 pub async fn run(
     context: &Context,
     operator: &mut Operator,

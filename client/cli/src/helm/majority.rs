@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use logd_proto::rpc::admin as api;
 
-/// What the brokers have reported.
+/// The brokers and partitions, as the admin API reports them.
 #[derive(Clone, Debug)]
 pub struct Groups {
     pub brokers: Vec<api::Broker>,
@@ -89,7 +89,8 @@ fn partition_shortfall(
     })
 }
 
-/// The other members that do not count, if too few do. A group of one or two has no majority to spare, so it needs all others.
+/// Returns the other members that do not count towards the majority, if too few do. A group of one
+/// or two cannot spare a member, so it needs all the others.
 fn shortfall(
     members: &[i32],
     size: usize,

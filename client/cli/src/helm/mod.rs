@@ -24,7 +24,7 @@ use crate::apply;
 use crate::operator::Operator;
 use release::{Release, RpcTls, RunningConfig};
 
-/// For each request. The hook's own limit is `--timeout`.
+/// The timeout of each request. `--timeout` limits the whole hook.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]

@@ -41,7 +41,8 @@ async fn read_groups(operator: &mut Operator) -> Result<Groups, Refused> {
     })
 }
 
-/// Kubernetes replaces the pods from the last to the first, and waits for each. So a change that broke the last can be taken back.
+/// Kubernetes replaces the pods from the last to the first, and waits for each. A change that broke
+/// only the last pod can therefore be rolled back.
 fn obstacle(release: &Release, pods: usize, groups: &Groups) -> Option<String> {
     let live = groups.brokers.iter().filter(|broker| broker.alive);
     let mut staying: BTreeSet<_> = live.map(|broker| broker.node_id).collect();

@@ -83,7 +83,8 @@ async fn step(operator: &mut Operator, release: &Release) -> Result<Step<()>, Fa
     Ok(Step::Going(progress.await))
 }
 
-/// The controller checks one broker at a time, and would empty some before it refuses the last.
+/// Checks that enough brokers remain for the largest replication factor. The controller checks one
+/// broker at a time, and would empty some before it refuses the last.
 fn check_room(partitions: &[api::Partition], staying: &[api::Broker]) -> Result<(), Failure> {
     let active = staying
         .iter()
@@ -106,7 +107,8 @@ fn check_room(partitions: &[api::Partition], staying: &[api::Broker]) -> Result<
     }
 }
 
-/// All at once, so that no replica moves twice. If one is refused, those that were active before return to service.
+/// Decommissions all brokers together, so that no replica moves twice. If one is refused, those
+/// that were active before return to service.
 async fn decommission_all(
     operator: &mut Operator,
     brokers: &[&api::Broker],
@@ -129,7 +131,8 @@ async fn decommission_all(
                 let resumed = operator.ask("resume", |mut client| async move {
                     client.resume(api::NodeRequest { node_id }).await
                 });
-                // The refusal matters more, and a broker that goes on emptying loses nothing.
+                // The refusal is the error to report, and a broker that continues to decommission
+                // loses no data.
                 drop(resumed.await);
             }
         }

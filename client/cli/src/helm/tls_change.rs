@@ -85,7 +85,8 @@ async fn probe(release: &Release, pods: usize) -> Vec<Accepts> {
     join_all(probes).await
 }
 
-/// The majority decides, so that a change which was forced on some brokers can be taken back.
+/// Whether the change would isolate restarted brokers. The majority decides, so that a change that
+/// was forced on some brokers can be reverted.
 fn cuts_off(brokers: &[Accepts], wanted: RpcTls) -> bool {
     let responding = brokers
         .iter()

@@ -126,7 +126,7 @@ fn command(action: Action) -> String {
 
 struct MirrorChangeReport<'a> {
     request: &'a api::ChangeRequest,
-    /// As they were before the change.
+    /// The topics' status before the change.
     topics: Vec<api::TopicStatus>,
 }
 
@@ -286,7 +286,7 @@ pub async fn promote(
     MirrorChangeReport { request, topics }.show(context)
 }
 
-/// The promotion has succeeded, so a status that cannot be had is no failure.
+/// The promotion has already succeeded, so failing to fetch the status is only a warning.
 async fn warn_of_refused_writes(
     context: &Context,
     operator: &mut Operator,

@@ -87,7 +87,7 @@ pub fn seconds(ms: i64) -> String {
     format!("{:#}", jiff::SignedDuration::from_secs(ms / 1000))
 }
 
-/// For a row that names the subject.
+/// An obstacle's text without its subject, for a table row that already names it.
 pub fn detail(obstacle: &Obstacle) -> String {
     match obstacle.partition {
         Some(partition) => format!("partition {partition}: {}", obstacle.message),

@@ -38,7 +38,7 @@ impl From<Selection> for api::TopicSelection {
     }
 }
 
-/// Of all links if `link` is `None`.
+/// Fetches the status of one link, or of all links if `link` is `None`.
 pub async fn fetch_status(
     operator: &mut Operator,
     link: Option<&str>,

@@ -22,7 +22,7 @@ use crate::retry::{STALL_TIMEOUT, StepRetry};
 /// One call reads a whole partition on both sides.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The second is how a broker reports any failure of the source.
+/// A broker reports every failure of the source cluster as `FailedPrecondition`.
 const TRANSIENT: &[Code] = &[Code::Unavailable, Code::FailedPrecondition];
 
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
@@ -192,7 +192,8 @@ async fn verify_topic(
     Ok(())
 }
 
-/// If the source cannot be asked, the last known status with that error.
+/// Refreshes the link's status. If the source is unreachable, returns the last known status
+/// together with that error.
 async fn refreshed_status(
     context: &Context,
     operator: &mut Operator,
@@ -218,7 +219,7 @@ async fn refreshed_status(
     Ok((status, outcome))
 }
 
-/// False if the whole link is gone.
+/// Whether the topic was removed from the link. False if the whole link is gone.
 async fn was_deleted(operator: &mut Operator, link: &str, topic: &api::TopicStatus) -> bool {
     let links = fetch_status(operator, Some(link)).await.unwrap_or_default();
     links
@@ -240,7 +241,8 @@ fn is_new_topic(finding: &api::Finding) -> bool {
         && finding.partition.is_none()
 }
 
-/// What every refresh so far has waited for: partitions with an idle open transaction, and topics that are not mirrored yet.
+/// The temporary findings that every refresh so far has reported: partitions with an idle open
+/// transaction, and topics that are not mirrored yet.
 #[derive(Default)]
 struct Awaited(Option<HashSet<(String, Option<i32>)>>);
 

@@ -1,7 +1,7 @@
 //! `logctl node drain`, `resume` and `decommission`.
 //!
-//! Promise: a watch ends when the broker leads nothing, or is no member any more, or when its time is up; what
-//! was begun goes on after that.
+//! `--watch` ends when the broker leads no partition (drain) or is no longer a member
+//! (decommission), or at the timeout. The operation continues in the cluster after a timeout.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::operator::Operator;
 use crate::placement;
 use crate::watch::{Step, until_over};
 
-/// A broker may hold much data.
+/// The default timeout of `--watch`. A broker may hold much data.
 const WAIT: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Debug, Args)]
@@ -149,7 +149,7 @@ pub(super) async fn decommission(
     let node_id = options.id;
     let what = format!("decommission of node {node_id}");
     if options.watch {
-        // The broker that we ask may be the one that goes.
+        // The connected broker may be the one that is removed, so learn the other addresses first.
         let brokers = operator.cluster().await?.brokers;
         operator.learn(&brokers);
     }

@@ -1,8 +1,8 @@
-//! `logctl node`: brokers one by one.
+//! `logctl node`: commands for single brokers.
 //!
-//! Promise: what a command begins goes on in the cluster whether it is watched or not, and may be ordered again.
-//!
-//! Not here: starting and stopping processes, which is whoever runs them ([`crate::dev`] on one machine).
+//! An operation continues in the cluster whether or not it is watched, and its command can be
+//! repeated safely. These commands do not start or stop processes; [`crate::dev`] does that for a
+//! local cluster.
 
 mod duty;
 mod show;

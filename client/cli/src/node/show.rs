@@ -173,7 +173,7 @@ pub(super) async fn describe(
     Ok(Exit::Done)
 }
 
-/// A broker that must be there.
+/// Finds a broker by its ID, or fails with "not found".
 pub(super) fn find(cluster: api::DescribeClusterResponse, id: i32) -> Result<api::Broker, Failure> {
     let mut brokers = cluster.brokers.into_iter();
     brokers.find(|broker| broker.node_id == id).ok_or_else(|| {

@@ -82,7 +82,7 @@ impl Request {
     }
 }
 
-/// A request that failed for good.
+/// A request that failed and will not be retried.
 #[derive(Debug)]
 pub struct S3Error {
     /// The HTTP status, if a server answered.
@@ -150,9 +150,9 @@ impl AttemptError {
     }
 }
 
-/// The attempts of one request.
+/// The retry state of one request.
 pub struct Retry {
-    /// Counts all attempts of the client; selects the endpoint.
+    /// Advances with each failed attempt. Modulo the number of endpoints, it selects the endpoint.
     turn: usize,
     failures: usize,
     first_failure: Option<Instant>,
@@ -160,9 +160,10 @@ pub struct Retry {
 
 pub struct S3Client {
     endpoints: Vec<Url>,
-    /// The turn of the last attempt that succeeded.
+    /// The endpoint index of the last attempt that succeeded.
     preferred: AtomicUsize,
-    /// Until a server has answered, each endpoint is tried only once, so that a wrong address shows at once.
+    /// Until a server has responded, each endpoint is tried only once, so that a wrong address
+    /// fails quickly.
     was_answered: Arc<AtomicBool>,
     tls: Option<Tls>,
     credentials: Option<Credentials>,

@@ -31,7 +31,7 @@ const PARTS_MAX: usize = 10_000;
 const PART_BYTES_MIN: usize = 5 << 20;
 const PART_BYTES_DEFAULT: usize = 8 << 20;
 
-/// Whoever has pressed Ctrl-C is waiting.
+/// Short, because the user who pressed Ctrl-C is waiting.
 const ABORT_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]

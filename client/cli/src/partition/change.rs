@@ -1,6 +1,6 @@
 //! `logctl partition transfer-leader`, `move` and `cancel-move`.
 //!
-//! Promise: an order that is carried out already is done, not a failure; none of them loses anything.
+//! Requesting a change that has already been made is a success. None of these commands loses data.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::copies;
 use crate::operator::Operator;
 use crate::watch::{Step, until_over};
 
-/// A partition may hold much data.
+/// The default timeout of `--watch`. A partition may hold much data.
 const WAIT: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Debug, Args)]
@@ -154,7 +154,7 @@ pub(super) async fn begin_move(
     show(context, &name, "moved")
 }
 
-/// The metadata forgets where a partition was when its group has only the new replicas.
+/// The metadata clears `before` once the Raft group has only the new replicas.
 fn progress(name: &PartitionName, told: &api::Partition) -> Step<()> {
     if told.before.is_empty() {
         return Step::Over(());
@@ -183,7 +183,7 @@ pub(super) async fn cancel_move(
     operator: &mut Operator,
     options: CancelOptions,
 ) -> Result<Exit, Failure> {
-    // No replicas: back to those it had.
+    // An empty list restores the previous replicas.
     order_move(operator, &options.partition, Vec::new()).await?;
     show(context, &options.partition, "going_back")
 }

@@ -1,9 +1,8 @@
-//! `logctl partition`: where partitions are, where they should be, and who leads them.
+//! `logctl partition`: shows and changes the replicas and leaders of partitions.
 //!
-//! Promise: what is shown of a partition is what its leader says, and brokers that did not answer
-//! are named. What a command begins goes on in the cluster whether it is watched or not.
-//!
-//! Not here: records and offsets in use ([`crate::topic`]).
+//! A partition's state is what its leader reports, and brokers that did not respond are named. An
+//! operation continues in the cluster whether or not it is watched. Commands for records and
+//! offsets are in [`crate::topic`].
 
 mod change;
 mod recover;

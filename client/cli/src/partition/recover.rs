@@ -1,10 +1,9 @@
-//! `logctl partition recover`: recovers a partition that has lost its majority for good from one
-//! replica.
+//! `logctl partition recover`: recovers a partition from one replica after it has permanently lost
+//! its majority.
 //!
-//! Promise: it shows what every replica that answers has, and which one survives. Nothing is done,
-//! and nothing lost, unless the operator has accepted the loss.
-//!
-//! Not here: whether it may be done, which the cluster decides.
+//! The command shows the state of every replica that responds, and which one survives. Nothing
+//! changes unless the operator has accepted the data loss. The cluster decides whether the recovery
+//! is allowed.
 
 use clap::Args;
 use logctl_common::args::{self, PartitionName};
@@ -36,13 +35,13 @@ pub struct RecoverOptions {
 #[derive(Debug, Serialize)]
 struct Replica {
     node_id: i32,
-    /// How often the partition had been recovered when it was last open.
+    /// The number of forced recoveries of the partition when this replica was last open.
     generation: u32,
     last_term: u64,
     last_index: u64,
-    /// The offset behind its last record, committed or not.
+    /// The offset after its last record, committed or not.
     end_offset: i64,
-    /// What it knows to be committed.
+    /// The offset up to which it knows records to be committed.
     high_watermark: Option<i64>,
     damage: Option<String>,
     survives: bool,
@@ -55,11 +54,11 @@ struct Recovered {
     /// `planned`, `begun` or `recovered`.
     status: &'static str,
     survivor: i32,
-    /// Who is to have it then.
+    /// The replicas assigned after the recovery.
     target: Vec<i32>,
-    /// How often it was recovered, with this time.
+    /// The number of forced recoveries, including this one.
     generation: Option<u32>,
-    /// Brokers that did not answer.
+    /// The brokers that did not respond.
     away: Vec<i32>,
     replicas: Vec<Replica>,
 }

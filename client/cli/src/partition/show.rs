@@ -49,18 +49,18 @@ struct Partition {
     partition: i32,
     leader: Option<i32>,
     epoch: Option<i64>,
-    /// Who should have it, the preferred leader first.
+    /// The assigned replicas, with the preferred leader first.
     target: Vec<i32>,
-    /// Who had it before the move that is under way, if one is.
+    /// The replicas before the reassignment in progress. Empty if there is none.
     moving_from: Vec<i32>,
-    /// Who has it. A disk that no broker has any more is -1.
+    /// The voters of the Raft group. A disk that no longer belongs to any broker is -1.
     voters: Vec<i32>,
     learners: Vec<i32>,
     in_sync: Vec<i32>,
-    /// Of each replica; empty if the leader has not answered.
+    /// The lag of each replica. Empty if the leader did not respond.
     lags: Vec<Lag>,
     high_watermark: Option<i64>,
-    /// How often it was recovered by force, accepting a loss of data.
+    /// The number of forced recoveries, each of which accepted data loss.
     forced_recoveries: u32,
 }
 
@@ -130,7 +130,7 @@ impl Partition {
         }
     }
 
-    /// Everyone who has it or should.
+    /// All brokers that have a replica or are assigned one.
     fn replicas(&self) -> BTreeSet<i32> {
         let all = [&self.target, &self.voters, &self.learners];
         all.into_iter().flatten().copied().collect()
@@ -140,7 +140,7 @@ impl Partition {
 #[derive(Debug, Serialize)]
 struct List {
     partitions: Vec<Partition>,
-    /// Brokers that did not answer: what they lead has no lags.
+    /// The brokers that did not respond. The partitions that they lead have no lags.
     silent: Vec<i32>,
 }
 
@@ -234,7 +234,7 @@ pub(super) async fn describe(
     Ok(Exit::Done)
 }
 
-/// A partition that must be there.
+/// Finds a partition in the response, or fails with "not found".
 pub(super) fn find(
     told: api::ListPartitionsResponse,
     name: &PartitionName,

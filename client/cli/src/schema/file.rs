@@ -110,7 +110,8 @@ impl SchemaFile {
         let json: Value = serde_json::from_str(text).unwrap_or_default();
         let is_avro = matches!(json["type"].as_str(), Some("record" | "enum" | "fixed"));
         match extension.to_str() {
-            // It would pass as a JSON Schema that allows everything.
+            // A REST API document would otherwise be accepted as a JSON Schema that allows
+            // everything.
             _ if json["schema"].is_string() && json["type"].is_null() => {
                 let message =
                     format!("{name} has a request or response of the REST API, not a schema");

@@ -1,4 +1,5 @@
-//! `logctl security certificates`: what each broker has loaded, whichever tool has made the files.
+//! `logctl security certificates`: lists the certificates and revocation lists that each broker has
+//! loaded, regardless of which tool created them.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +58,7 @@ impl Shown for Rows {
     }
 }
 
-/// What is wrong with a broker's files, whichever CAs it should have.
+/// The problems with a broker's certificate files that do not depend on which CAs it should trust.
 pub fn certificate_problems(set: &api::CertificateSet) -> Vec<String> {
     let unusable = set
         .errors

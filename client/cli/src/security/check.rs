@@ -1,8 +1,8 @@
 //! `logctl security check`.
 //!
-//! Promise: what a broker says of a port is tried from here, where it has TLS: its certificate must name the address that
-//! clients are told, and come from an authority that this command knows. A port that is reported as secured must
-//! refuse connections without TLS and without credentials.
+//! The brokers' reports are verified by connecting to each port. A TLS port's certificate must name
+//! the advertised address and come from a CA that this command trusts. A port that is reported as
+//! secured must refuse connections without TLS and without credentials.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -19,7 +19,8 @@ use super::certificates::{certificate_problems, revocation_differences};
 use super::probe;
 use crate::expiry::days_left;
 
-/// From here on somebody should renew a certificate. Brokers' alert begins then too.
+/// A certificate with fewer days left should be renewed. The brokers' alert uses the same
+/// threshold.
 const SOON_DAYS: i64 = 30;
 
 #[derive(Debug, Serialize)]
@@ -29,9 +30,9 @@ struct Port {
     port: String,
     address: String,
     tls: String,
-    /// Of the certificate that it shows, or of a CA above it that expires earlier.
+    /// The days until the port's certificate expires, or a CA in its chain if that is earlier.
     days_left: Option<i64>,
-    /// What is wrong; empty if nothing is.
+    /// The port's problems. Empty if there are none.
     wrong: Vec<String>,
 }
 
@@ -39,7 +40,7 @@ struct Port {
 struct Report {
     closed: bool,
     ports: Vec<Port>,
-    /// Brokers that did not answer.
+    /// The brokers that did not respond.
     silent: Vec<i32>,
 }
 
@@ -74,10 +75,11 @@ impl Shown for Report {
     }
 }
 
-/// What the broker's own words give away.
+/// The problems that follow from the broker's own report of a port.
 fn open(port: &api::Port, acls: &str) -> Vec<String> {
     let mut wrong = Vec::new();
-    // Prometheus and probes speak plain HTTP; what is there is guarded by itself.
+    // Prometheus and health probes use plain HTTP, and the admin port's pages have their own access
+    // control.
     if port.kind != "admin" {
         match port.tls.as_str() {
             "on" => {}
@@ -98,13 +100,13 @@ fn open(port: &api::Port, acls: &str) -> Vec<String> {
     wrong
 }
 
-/// Whether another machine than the broker's own can reach it.
+/// Whether the address is a loopback address, which other machines cannot reach.
 fn is_local(address: &str) -> bool {
     let parsed = address.parse::<SocketAddr>();
     parsed.is_ok_and(|address| address.ip().is_loopback())
 }
 
-/// The days until the certificate there, or a CA above it, expires.
+/// Connects to the port, and returns the days until its certificate or a CA in its chain expires.
 async fn shown(context: &Context, tls: &Tls, port: &api::Port) -> Result<i64, String> {
     let stream = tls
         .connect(&port.address, probe::protocol(port), context.timeout())

@@ -54,7 +54,7 @@ impl Shown for Programs {
     }
 }
 
-/// One line for each program, whichever brokers and listeners it used.
+/// Returns one row per client, merged across brokers and listeners.
 fn programs(told: api::DescribeSecurityResponse, all: bool) -> Vec<Program> {
     let mut found: BTreeMap<_, Program> = BTreeMap::new();
     for broker in told.brokers {

@@ -1,7 +1,7 @@
 //! `logctl security denied`.
 //!
-//! Promise: the command that a line shows allows what it is about, and no more. A shell takes it as it stands, whatever
-//! characters a name has.
+//! The command in each row grants exactly the denied access. It is quoted for a shell, whatever
+//! characters the names contain.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -26,9 +26,9 @@ struct Denied {
     name: String,
     times: u64,
     seconds_ago: u64,
-    /// The last one that was refused it.
+    /// The address of the client that was denied most recently.
     address: String,
-    /// What would allow it; absent for what `logctl acl` has no option for.
+    /// The command that would allow it. Absent if `logctl acl` cannot express it.
     allow: Option<String>,
 }
 
@@ -98,7 +98,7 @@ fn command(
         }
         _ => return None,
     };
-    // A star at the end would mean every name that begins so.
+    // A trailing `*` would be read as a prefix pattern.
     if name.ends_with('*') {
         return None;
     }
@@ -106,7 +106,8 @@ fn command(
     Some(format!("logctl acl allow {principal} {what}{name}"))
 }
 
-/// One line for each thing that somebody may not do, whichever brokers refused it. The most frequent first.
+/// Returns one row per principal, resource and operation, merged across brokers, with the most
+/// frequent first.
 fn list(told: api::DescribeSecurityResponse) -> Vec<Denied> {
     let mut found: BTreeMap<_, Denied> = BTreeMap::new();
     for denial in told.brokers.into_iter().flat_map(|broker| broker.denials) {

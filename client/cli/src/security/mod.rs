@@ -1,8 +1,9 @@
-//! `logctl security`: how closed a cluster is, who has yet to move, and who lacks a permission.
+//! `logctl security`: shows how well a cluster is secured, which clients still connect insecurely,
+//! and which requests were denied.
 //!
-//! Promise: nothing is changed. `check` ends with 6 if anybody can do what they should not, or soon nobody can connect.
-//!
-//! Not here: what closes a cluster (`logctl cluster config`, [`crate::acl`], [`crate::user`]).
+//! These commands change nothing. `check` exits with 6 if a port is unsecured or a certificate is
+//! about to expire. A cluster is secured with `logctl cluster config`, [`crate::acl`] and
+//! [`crate::user`].
 
 mod certificates;
 mod check;
@@ -46,7 +47,7 @@ pub enum Action {
     Denied,
 }
 
-/// Asks one broker for the reports of all.
+/// Fetches the security reports of all brokers through any one of them.
 pub async fn describe(operator: &mut Operator) -> Result<api::DescribeSecurityResponse, Failure> {
     let request = api::DescribeSecurityRequest::default();
     Ok(operator
@@ -72,7 +73,7 @@ pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Fa
     }
 }
 
-/// How long ago, in one unit.
+/// Formats an age in its largest unit, such as `2h ago`.
 fn ago(seconds: u64) -> String {
     const UNITS: [(u64, &str); 4] = [(86_400, "d"), (3_600, "h"), (60, "m"), (1, "s")];
     let unit = UNITS.iter().find(|(length, _)| seconds >= *length);

@@ -1,7 +1,7 @@
 //! `logctl topic alter`.
 //!
-//! Promise: of each topic all changes are made or none, and only what is named changes. What was
-//! there before is shown beside what is there now.
+//! The changes to each topic are atomic, and only the named settings change. The old and new values
+//! are shown side by side.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ const UNLISTED_SETTINGS: [&str; 3] = [
     "message.timestamp.difference.max.ms",
 ];
 
-/// New values by name; none for the default.
+/// The new value of each setting. `None` restores the default.
 type Changes = BTreeMap<String, Option<String>>;
 
 /// One setting of one topic.
@@ -159,7 +159,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     Ok(ended.unwrap_or(tally.exit()))
 }
 
-/// What was asked for, if it does not contradict itself.
+/// The requested changes. Fails if a setting is named twice.
 fn changes(options: &Options) -> Result<Changes, Failure> {
     let set = options.config.iter();
     let set = set.map(|(name, value)| (name, Some(value.clone())));
@@ -198,7 +198,7 @@ async fn alter(
     Ok(rows)
 }
 
-/// What becomes of each setting, if there are such settings.
+/// Builds a row with the old and new value of each setting. Fails if a setting does not exist.
 fn rows(
     topic: &str,
     settings: &[TopicSetting],

@@ -1,6 +1,6 @@
 //! `logctl topic create`.
 //!
-//! Promise: every name is tried, and shown with what came of it, also those that failed.
+//! Every name is attempted, and each is shown with its result, including failures.
 
 use clap::Args;
 use logctl_common::args;
@@ -45,7 +45,7 @@ struct Created {
     error: Option<Problem>,
 }
 
-/// A failure beside its name.
+/// A failure in JSON output, with its Kafka error code if it has one.
 #[derive(Debug, Serialize)]
 pub struct Problem {
     code: Option<i16>,
@@ -164,7 +164,7 @@ async fn create(admin: &Admin, name: &str, options: &Options) -> Result<Created,
     }
 }
 
-/// A topic that is there may differ from what was asked for, so what it is like is shown.
+/// Describes an existing topic, which may differ from the requested one.
 async fn existing(admin: &Admin, name: &str) -> Result<Created, AdminError> {
     let info = admin.describe_topic(name).await?;
     let replicas = info.partitions.first();

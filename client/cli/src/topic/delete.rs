@@ -1,7 +1,7 @@
 //! `logctl topic delete`.
 //!
-//! Promise: nothing is deleted before the user has seen what it is and said yes, or has given
-//! `--yes`. When one name is not there, or is an internal topic's, nothing is deleted.
+//! Nothing is deleted until the user has seen the topics and confirmed, or has passed `--yes`. If
+//! one topic does not exist, or is internal without `--allow-internal`, nothing is deleted.
 
 use clap::Args;
 use logctl_common::context::Context;
@@ -29,7 +29,7 @@ pub struct Options {
 #[derive(Debug, Serialize)]
 struct Deleted {
     topic: String,
-    /// `deleted`, `failed`, or `kept` when somebody said no.
+    /// `deleted`, `failed`, or `kept` if the user declined.
     status: &'static str,
     error: Option<Problem>,
 }
@@ -102,7 +102,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     Ok(tally.exit())
 }
 
-/// What would go: partitions, offsets in use, and the groups that have read it.
+/// Renders the table for the confirmation prompt: each topic's partitions, its number of offsets,
+/// and the groups that have read it.
 async fn stock(admin: &Admin, topics: &[TopicInfo]) -> String {
     let mut table = Table::new(&["TOPIC", ">PARTITIONS", ">RECORDS", "GROUPS"]);
     let readers = readers(admin).await;
@@ -117,8 +118,8 @@ async fn stock(admin: &Admin, topics: &[TopicInfo]) -> String {
     table.render()
 }
 
-/// The groups that have read a topic, or that they are unknown: nobody should say yes only because
-/// a broker did not answer.
+/// The groups that have read a topic, or "unknown". A failed request must not look like a topic
+/// without consumers, or the user might confirm by mistake.
 fn groups_of(topic: &str, readers: Option<&[Reader]>) -> String {
     let Some(readers) = readers else {
         return "unknown".to_owned();
@@ -130,10 +131,10 @@ fn groups_of(topic: &str, readers: Option<&[Reader]>) -> String {
     groups.join(",")
 }
 
-/// A group, and the topics it has committed.
+/// A group, and the topics in which it has committed offsets.
 type Reader = (String, Vec<String>);
 
-/// All of them, or nothing if one could not be asked.
+/// Lists the topics of all groups. `None` if any request fails.
 async fn readers(admin: &Admin) -> Option<Vec<Reader>> {
     let mut readers = Vec::new();
     for group in admin.list_groups().await.ok()? {

@@ -1,7 +1,8 @@
 //! `logctl topic add-partitions`.
 //!
-//! Promise: a topic that has as many already is no failure, and none ever loses partitions. Where
-//! keys go from then on is said, and a compacted topic's keys are remapped only after confirmation.
+//! A topic that already has the requested number of partitions is not a failure, and partitions are
+//! never removed. The command warns that keys will map to other partitions, and asks for
+//! confirmation if the topic is compacted.
 
 use clap::Args;
 use logctl_common::context::Context;
@@ -65,7 +66,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     let info = lookup::topic(&admin, &options.name).await?;
     let now = i32::try_from(info.partitions.len()).unwrap_or(i32::MAX);
     let total = total(&info.name, now, options.to, options.add)?;
-    // The broker refuses an internal topic, whatever the answer is.
+    // An internal topic needs no prompt, because the broker refuses the change anyway.
     let may_ask = total > now && !(options.yes || options.dry_run || info.internal);
     if may_ask && remaps_compacted_keys(&admin, &info.name, now, false).await {
         confirm::must_be_able_to_ask(false, REMAPPING)?;
@@ -117,7 +118,7 @@ async fn grow(
     })
 }
 
-/// How many the topic should have, which is not fewer than now.
+/// The new number of partitions. Fails if it is below the current number.
 fn total(name: &str, now: i32, to: Option<i32>, add: Option<i32>) -> Result<i32, Failure> {
     match to {
         Some(fewer) if fewer < now => {

@@ -1,4 +1,4 @@
-//! `logctl topic`: one file per thing that can be done with a topic.
+//! `logctl topic`. Each subcommand has its own module.
 
 mod alter;
 mod create;
@@ -47,7 +47,7 @@ pub enum Action {
     Restore(restore::TopicOptions),
 }
 
-/// Said to whoever asks for two replicas: most expect the opposite.
+/// The note for a user who requests two replicas. Most users expect that to tolerate a failure.
 pub const TWO_REPLICAS: &str = "with replication factor 2 a partition is offline when either replica fails, unless logd.single.copy.enable is true; 3 tolerates one failure";
 
 pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {

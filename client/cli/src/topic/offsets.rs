@@ -1,6 +1,7 @@
-//! `logctl topic offsets`: where partitions begin and end, and where they were at a time.
+//! `logctl topic offsets`: shows the start and end offsets of partitions, and the offset at a given
+//! time.
 //!
-//! Promise: what cannot be had is shown as absent, and is a failure.
+//! An offset that cannot be fetched is shown as absent, and the command fails.
 
 use std::collections::HashMap;
 
@@ -34,10 +35,9 @@ struct Row {
     partition: i32,
     start_offset: Option<i64>,
     end_offset: Option<i64>,
-    /// Offsets in use. Compaction leaves gaps, so there may be fewer records.
+    /// The number of offsets in use. Compaction leaves gaps, so there may be fewer records.
     records: Option<i64>,
-    /// The first of the time asked for or later; absent if there is none, or if none was asked
-    /// for.
+    /// The first offset at or after the `--at` time. Absent if there is none, or without `--at`.
     offset_at: Option<i64>,
 }
 
@@ -102,7 +102,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     Ok(tally.exit())
 }
 
-/// Adds a topic's rows, also those that are not complete.
+/// Appends a topic's rows, including incomplete ones.
 async fn of_topic(
     admin: &Admin,
     name: &str,
@@ -147,7 +147,7 @@ async fn of_topic(
     }
 }
 
-/// A topic reduced to some of its partitions; to all of them if none is named.
+/// Keeps only the given partitions of a topic, or all of them if none is given.
 pub(super) fn chosen(mut info: TopicInfo, partitions: &[i32]) -> Result<TopicInfo, Failure> {
     for partition in partitions {
         lookup::partition(&info, *partition)?;
@@ -157,13 +157,13 @@ pub(super) fn chosen(mut info: TopicInfo, partitions: &[i32]) -> Result<TopicInf
     Ok(info)
 }
 
-/// The partitions that somebody leads: nobody else knows offsets.
+/// The partitions that have a leader. Only a leader can report offsets.
 pub(super) fn led(info: &TopicInfo) -> Vec<(String, i32)> {
     let led = info.partitions.iter().filter(|p| p.leader.is_some());
     led.map(|p| (info.name.clone(), p.index)).collect()
 }
 
-/// Offsets by partition, where there is one.
+/// Fetches offsets by partition. Partitions without such an offset are omitted.
 pub(super) async fn of_partitions(
     admin: &Admin,
     partitions: &[(String, i32)],

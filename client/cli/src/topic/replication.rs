@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::operator::Operator;
 use crate::watch::{Step, until_over};
 
-/// New replicas may have much data to copy.
+/// The default timeout of `--watch`. New replicas may have much data to copy.
 const WAIT: Duration = Duration::from_secs(60 * 60);
 
 pub(super) struct Request {

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::readable;
 
-/// How long records stay is worth a row whoever has set it, unless they stay for good.
+/// The retention time is shown even if it is the default, unless the topic's records never expire.
 const AGE: &str = "retention.ms";
 
 #[derive(Debug, Serialize)]
@@ -52,7 +52,7 @@ impl Setting {
     }
 }
 
-/// Those that somebody has set, or all.
+/// Selects the settings to show: those that are not defaults plus `retention.ms`, or all of them.
 pub fn shown(told: Vec<TopicSetting>, all: bool) -> Vec<Setting> {
     let is_set = |s: &TopicSetting| s.is_own || s.default_source != SettingSource::Default;
     let policy = told.iter().find(|setting| setting.name == "cleanup.policy");

@@ -1,7 +1,7 @@
 //! `logctl topic list` and `logctl topic describe`.
 //!
-//! Promise: a list is one question to one broker. A partition whose offsets cannot be had is shown
-//! without them, and said to be so; sizes and settings that cannot be had are no failure.
+//! A plain list takes one request to one broker. A partition whose offsets cannot be fetched is
+//! shown without them, and the error is reported. Missing sizes and settings are not a failure.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use crate::failover::{self, FailoverList, FailoverReplica};
 use crate::mirror::topic::TopicMirror;
 use crate::operator::{Operator, Rpc};
 
-/// So long brokers may take for the sizes that `describe` shows beside other things.
+/// Short, because `describe` shows the sizes only as an extra.
 const SIZES_WAIT: Duration = Duration::from_secs(2);
 
 /// Longer than a broker waits for its peers.
@@ -161,7 +161,7 @@ pub(super) async fn list(context: &Context, options: ListOptions) -> Result<Exit
     Ok(Exit::Done)
 }
 
-/// What partitions have in common is their number of replicas, unless they are being moved.
+/// The replication factor. All partitions have the same, except during a reassignment.
 fn replicas(topic: &TopicInfo) -> usize {
     let counts = topic.partitions.iter().map(|p| p.replicas.len());
     counts.max().unwrap_or(0)
@@ -175,7 +175,8 @@ struct Described {
     partitions: Vec<Partition>,
     #[serde(flatten)]
     size: Size,
-    /// Those that somebody has set and `retention.ms`, or all; absent if the broker did not say.
+    /// The settings that are not defaults plus `retention.ms`, or all of them. Absent if they could
+    /// not be fetched.
     settings: Option<Vec<Setting>>,
     /// Partitions that run on a single copy, or cannot fail over.
     failovers: Vec<FailoverReplica>,
@@ -203,7 +204,7 @@ struct Partition {
 struct AllDescribed(Vec<Described>);
 
 impl Shown for AllDescribed {
-    /// Scripts read the first table: what came later stands behind it.
+    /// Scripts parse the first table, so new tables go after it.
     fn table(&self) -> String {
         let tables = [
             self.partitions(),
@@ -331,7 +332,8 @@ pub(super) async fn describe(context: &Context, options: DescribeOptions) -> Res
     Ok(tally.exit())
 }
 
-/// The topic as far as it can be seen, and why its offsets cannot.
+/// Describes the topic as far as possible. Also returns the error if its offsets could not be
+/// fetched.
 async fn describe_one(
     context: &Context,
     admin: &Admin,

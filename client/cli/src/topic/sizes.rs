@@ -1,6 +1,6 @@
-//! What topics take on disks, from what each broker says of its replicas.
+//! The disk usage of topics, from the sizes that each broker reports for its replicas.
 //!
-//! Promise: a sum in which something is missing is absent, not too small.
+//! A sum with a missing part is absent rather than too small.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::readable;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Size {
-    /// Once, however many replicas there are: the largest.
+    /// The size of one copy, taken from the largest replica.
     #[serde(rename = "size_bytes")]
     pub once: Option<u64>,
     /// All replicas together.
@@ -66,7 +66,8 @@ impl Sizes {
         sizes
     }
 
-    /// Of one partition.
+    /// The size of one partition. The total is absent if a broker with one of its replicas did not
+    /// respond.
     pub fn of(&self, topic: &str, place: &PartitionInfo) -> Size {
         let told = self.by_topic.get(topic).and_then(|t| t.get(&place.index));
         let told = told.copied().unwrap_or_default();
@@ -77,7 +78,7 @@ impl Sizes {
         }
     }
 
-    /// Says which brokers did not answer.
+    /// Prints a note with the brokers that did not respond.
     pub fn note_silent(&self, out: Out) {
         if !self.silent.is_empty() {
             let silent = joined(&self.silent);

@@ -1,7 +1,7 @@
 //! `logctl topic trim`.
 //!
-//! Promise: nothing is deleted before the user has seen how much it is and said yes, or has given
-//! `--yes`; and never more than was shown.
+//! Nothing is deleted until the user has seen how many records it affects and confirmed, or has
+//! passed `--yes`. No more is deleted than was shown.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -20,7 +20,7 @@ use super::create::Problem;
 use super::offsets::{chosen, led, of_partitions};
 use crate::interrupt::Interruptible;
 
-/// What a broker that never deletes by age or size answers.
+/// The hint for a topic whose cleanup policy is only `compact`.
 const ONLY_COMPACTED: &str = "a compact-only topic keeps the latest record of each key; set \
      cleanup.policy=compact,delete to allow deletion";
 
@@ -44,7 +44,7 @@ pub struct Options {
     dry_run: bool,
 }
 
-/// The first record that stays.
+/// The position of the first record to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Before {
     End,
@@ -70,8 +70,8 @@ impl FromStr for Before {
 }
 
 impl Before {
-    /// The first offset that stays in a partition that holds `start..end`, of which `at_time` is
-    /// the first that is not older than the time asked for.
+    /// Resolves the first offset to keep in a partition that holds `start..end`. `at_time` is the
+    /// first offset that is not older than the requested time.
     fn within(self, start: i64, end: i64, at_time: Option<i64>) -> Result<i64, String> {
         match self {
             Before::Offset(offset) if offset > end => {
@@ -80,23 +80,24 @@ impl Before {
             }
             Before::Offset(offset) => Ok(offset.max(start)),
             Before::End => Ok(end),
-            // Records that came after the end was looked up were not shown to anybody.
+            // Records that arrived after the end offset was fetched were not shown to the user, and
+            // must stay.
             Before::Time(_) => Ok(at_time.unwrap_or(end).min(end).max(start)),
         }
     }
 }
 
-/// One partition, as it is or would be afterwards.
+/// One partition's state after the deletion, actual or planned.
 #[derive(Debug, Serialize)]
 struct Trimmed {
     topic: String,
     partition: i32,
-    /// Offsets that are gone, or would be. Compaction leaves gaps, so it may have been fewer
-    /// records.
+    /// The number of offsets deleted, or to be deleted. Compaction leaves gaps, so there may be
+    /// fewer records.
     records: Option<i64>,
     start_offset: Option<i64>,
     end_offset: i64,
-    /// `trimmed`, `unchanged`, `valid` (after a dry run), `kept` (when somebody said no) or
+    /// `trimmed`, `unchanged`, `valid` (after a dry run), `kept` (if the user declined) or
     /// `failed`.
     status: &'static str,
     error: Option<Problem>,
@@ -136,7 +137,7 @@ impl Shown for AllTrimmed {
     }
 }
 
-/// What is to go from one partition.
+/// The planned deletion in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cut {
     partition: i32,
@@ -148,7 +149,7 @@ struct Cut {
 
 impl Cut {
     fn shown(self, topic: &str, status: &'static str) -> Trimmed {
-        // What somebody wants to keep begins where it began.
+        // If the user declined, the start offset is unchanged.
         let start = if status == "kept" {
             self.start
         } else {
@@ -206,7 +207,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     Interruptible::new().run(&what, &look, trimmed).await
 }
 
-/// Brokers refuse both without a word, and the user should know before saying yes.
+/// Rejects internal and compact-only topics. Brokers refuse both without an explanation, and the
+/// user should know before confirming.
 async fn may_be_trimmed(admin: &Admin, info: &TopicInfo) -> Result<(), Failure> {
     if info.internal {
         let message = format!(
@@ -215,7 +217,7 @@ async fn may_be_trimmed(admin: &Admin, info: &TopicInfo) -> Result<(), Failure> 
         );
         return Err(Failure::new(Exit::Failed, message));
     }
-    // A broker that does not tell settings may still delete records.
+    // If the settings cannot be read, the deletion may still be allowed.
     let settings = admin.topic_settings(&info.name).await.unwrap_or_default();
     let policy = settings.iter().find(|s| s.name == "cleanup.policy");
     match policy.and_then(|policy| policy.value.as_deref()) {
@@ -237,7 +239,7 @@ async fn cuts(admin: &Admin, info: &TopicInfo, before: Before) -> Result<Vec<Cut
         return Err(Failure::usage(message).hint("select the partition with -p N"));
     }
     let led = led(info);
-    // The end first: what comes later than that stays.
+    // The end offsets are fetched first, so that records that arrive later are kept.
     let ends = of_partitions(admin, &led, OffsetAt::End).await?;
     let starts = of_partitions(admin, &led, OffsetAt::Start).await?;
     let at_time = match before {

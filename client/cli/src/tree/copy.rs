@@ -344,7 +344,8 @@ impl Copier<'_> {
             counter: entry.stat.as_ref().map_or(0, sequence_counter),
             acl: None,
         };
-        // The root's data and ACL stay as they are, so a copy cannot open or close the whole tree.
+        // The root's data and ACL stay as they are, so a copy cannot change the access to the whole
+        // tree.
         if path == "/" {
             return Ok((Copied::Unchanged, Some(pending)));
         }

@@ -1,6 +1,7 @@
-//! `logctl user`: who can log in with a password.
+//! `logctl user`: manages the users who authenticate with a password.
 //!
-//! Promise: a new password is typed twice, unseen, or comes from a file. It is no argument.
+//! A new password is typed twice without echo, or is read from a file. It is never a command-line
+//! argument.
 
 mod import;
 pub mod key;

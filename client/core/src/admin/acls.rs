@@ -1,6 +1,4 @@
-//! Who may do what: access control lists.
-//!
-//! Not here: logging in ([`crate::Login`]).
+//! Describes, creates and deletes ACLs.
 
 use logd_proto::message;
 use logd_proto::messages::create_acls_request::AclCreation;
@@ -72,14 +70,14 @@ words! {
     }
 }
 
-/// The numbers of Kafka's protocol.
+/// The protocol's codes for filters, pattern types and permission types.
 const ANY: i8 = 1;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
-/// The name of the only resource of its kind.
+/// The name of the cluster resource.
 const CLUSTER: &str = "kafka-cluster";
 
 /// An ACL binding: allows or denies a principal one operation on a resource.
@@ -155,7 +153,8 @@ impl Admin {
         self.describe_acls(&mut Vec::new()).await
     }
 
-    /// As [`acls`](Admin::acls), and describes in `omitted` what it leaves out.
+    /// Like [`describe_acls`](Admin::describe_acls), and adds to `omitted` a description of each
+    /// ACL that it leaves out.
     pub(crate) async fn describe_acls(
         &self,
         omitted: &mut Vec<String>,

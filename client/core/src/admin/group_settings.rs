@@ -10,7 +10,7 @@ use super::Admin;
 use crate::cluster::cap;
 use crate::error::AdminError;
 
-/// Kafka's resource type, and its source for a group's own values.
+/// Kafka's codes for the group resource type, and for the source of a group's dynamic configs.
 const GROUP: i8 = 32;
 const OF_GROUP: i8 = 8;
 

@@ -1,9 +1,7 @@
-//! Changes to consumer groups: where they go on, and their end.
+//! Alters and deletes the offsets of groups, and deletes groups.
 //!
-//! Promise: what a broker refused is an error, also if it concerns only some of the partitions; the error then
-//! names them, and the others are changed.
-//!
-//! Not here: reading groups, which stands beside everything else that is read; members and their commits.
+//! If the broker rejects only some partitions, the error names them, and the others are still
+//! changed.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +62,7 @@ impl Admin {
         });
         let request = message!(OffsetCommitRequest {
             group_id: id.into(),
-            // Of nobody in the group.
+            // -1 marks a commit from outside the group.
             generation_id_or_member_epoch: -1,
             retention_time_ms: -1,
             topics: topics.collect(),
@@ -188,7 +186,8 @@ impl Admin {
         }
     }
 
-    /// The coordinator is looked up each time: when a request fails, another broker may have taken over.
+    /// Looks up the coordinator on each call, because another broker may have taken over after a
+    /// failure.
     async fn ask_coordinator<R: RequestResponsePair>(
         &self,
         group: &str,
@@ -206,8 +205,8 @@ fn subject(group: &str) -> String {
     format!("group {group:?}")
 }
 
-/// Codes that say something about one partition. Brokers repeat all others, which are about the group, for each
-/// partition.
+/// Whether an error code concerns one partition. Any other code concerns the group, and brokers
+/// repeat it for each partition.
 fn is_of_partition(code: ErrorCode) -> bool {
     matches!(
         code,

@@ -22,7 +22,7 @@ const REQUEST: &str = "request_percentage";
 const MUTATION: &str = "controller_mutation_rate";
 const CONNECTION: &str = "connection_creation_rate";
 
-/// Everybody without a quota of their own.
+/// The entity name of a default quota.
 const DEFAULT: &str = "*";
 
 /// A limit that may have a fraction. It is positive and finite.
@@ -128,7 +128,8 @@ impl Admin {
         self.describe_quotas(&mut Vec::new()).await
     }
 
-    /// As [`quotas`](Admin::quotas), and describes in `omitted` the entities and limits that this client does not know.
+    /// Like [`describe_quotas`](Admin::describe_quotas), and adds to `omitted` the entities and
+    /// limits that this client does not know.
     pub(crate) async fn describe_quotas(
         &self,
         omitted: &mut Vec<String>,

@@ -1,9 +1,7 @@
-//! Topics that are there: their settings, their sizes, more partitions, fewer records.
+//! Operations on existing topics: configs, replica sizes, adding partitions and deleting records.
 //!
-//! Promise: a topic that is not there, or not there any more, is an error at once. A change whose
-//! answer was lost may be asked for again: none of them is made twice.
-//!
-//! Not here: making, listing and deleting topics ([`crate::Admin`]).
+//! An unknown topic fails at once. A change whose response was lost can be retried, and is never
+//! applied twice.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -28,13 +26,13 @@ use crate::cluster::{Cluster, Purpose, TopicInfo, cap};
 use crate::error::{AdminError, MetadataError};
 use crate::settings::SettingSource;
 
-/// Kafka's number for topics among the resources that have configurations.
+/// Kafka's code for the topic resource type.
 const TOPIC: i8 = 2;
 
-/// Kafka's number for a value that the topic itself has.
+/// Kafka's code for the source of a topic's own configs.
 const OF_TOPIC: i8 = 1;
 
-/// Above it brokers are asked for the sizes of all their replicas: naming them would take longer.
+/// With more partitions, the request asks for all replicas, because listing them would take longer.
 const NAMED_PARTITIONS_MAX: usize = 10_000;
 
 /// One topic config.
@@ -53,8 +51,8 @@ pub struct TopicSetting {
 }
 
 impl TopicSetting {
-    /// The first of a setting's layers is the value that applies, the others are what would apply
-    /// without it.
+    /// The first synonym is the effective value. The others would apply without it, in order of
+    /// precedence.
     fn of(told: DescribeConfigsResourceResult) -> TopicSetting {
         let is_own = told.config_source == OF_TOPIC;
         let value = told.value.map(|value| value.into_string());
@@ -110,8 +108,8 @@ fn unknown(topic: &str) -> AdminError {
     MetadataError::UnknownTopic { topic }.into()
 }
 
-/// Whether there is such a topic, if the broker has no other objection. Kafka calls an unknown
-/// topic a passing error, but who names one should not wait for it.
+/// Whether the topic exists; any other error code is returned as an error. Kafka considers an
+/// unknown topic retriable, but a caller that names one should not wait for it.
 fn is_there(topic: &str, code: i16, message: Option<&str>) -> Result<bool, AdminError> {
     if code == ErrorCode::UnknownTopicOrPartition.code() {
         return Ok(false);
@@ -227,7 +225,7 @@ impl Admin {
             let subject = format!("partitions of topic {topic:?}");
             return Err(AdminError::Missing { subject });
         };
-        // The attempt before may have added them, and only its answer was lost.
+        // An earlier attempt may have added the partitions although its response was lost.
         if may_be_added && told.error_code == ErrorCode::InvalidPartitions.code() {
             let now = self.cluster.topic_now(topic).await?;
             if i32::try_from(now.partitions.len()) == Ok(total) {
@@ -269,7 +267,7 @@ impl Admin {
         Ok(done.into_iter().map(deleted).collect())
     }
 
-    /// Asks each leader once.
+    /// Sends one request to each leader.
     async fn delete_records_once(
         &self,
         topic: &str,
@@ -406,7 +404,7 @@ async fn sizes_of(
     for disk in response.results {
         AdminError::check(&subject, disk.error_code, None)?;
         for topic in disk.topics {
-            // A copy on its way to another disk of the same broker is not the replica yet.
+            // A future replica is still being copied to another disk of the same broker.
             let replicas = topic.partitions.iter().filter(|p| !p.is_future_key);
             sizes.extend(replicas.map(|replica| ReplicaSize {
                 topic: topic.name.to_string(),

@@ -1,6 +1,5 @@
-//! Transactions: which are open and since when, and the end of one whose program does not end it.
-//!
-//! Not here: one's own transactions ([`crate::TransactionalProducer`]).
+//! Lists and describes transactions, and aborts hanging ones. To run transactions, see
+//! [`crate::TransactionalProducer`].
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -116,7 +115,7 @@ impl Admin {
         let open = all.iter().filter(|one| is_open(&one.transaction_state));
         let open: Vec<String> = open.map(|one| one.transactional_id.to_string()).collect();
         let described = self.describe_transactions_of(&broker.addr, &open).await?;
-        // One that has ended since is not open any more.
+        // A transaction that has ended since the listing has no start time.
         let begun = described.into_iter().filter(|one| one.error_code == 0);
         let begun = begun.map(|one| TransactionDescription::new(one, &broker.addr));
         let begun: HashMap<String, Option<i64>> =
@@ -179,7 +178,7 @@ impl Admin {
     /// # Errors
     /// Returns [`TransactionalIdNotFound`](crate::ErrorCode::TransactionalIdNotFound) if the id does not exist.
     pub async fn abort_transaction(&self, id: &str) -> Result<(), AdminError> {
-        // Otherwise the id would come into being.
+        // Fails for an unknown ID, which InitProducerId would create.
         let now = self.describe_transaction(id).await?;
         let timeout_ms = i32::try_from(now.timeout.as_millis()).unwrap_or(i32::MAX);
         let request = message!(InitProducerIdRequest {
@@ -188,7 +187,7 @@ impl Admin {
             producer_id: -1,
             producer_epoch: -1,
         });
-        // Answered with CONCURRENT_TRANSACTIONS until the transaction is over.
+        // The broker responds with CONCURRENT_TRANSACTIONS until the transaction has ended.
         let begin = || async {
             let addr = self.cluster.coordinator_of_transactions(id).await?;
             let connection = self.cluster.connection_to(&addr, Purpose::General).await?;

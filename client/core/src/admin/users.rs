@@ -1,7 +1,8 @@
-//! Users who log in with a password.
+//! Manages the SCRAM credentials of users.
 //!
-//! Promise: a password never leaves this process. What is sent is as good as the password for the broker that gets it, so
-//! it goes out only over the connection that the caller has chosen, and never into a log.
+//! A password never leaves this process. The salted password that is sent instead is enough to log
+//! in to the broker that receives it, so it is sent only over the caller's connection, and never
+//! logged.
 
 use std::io;
 use std::num::NonZeroU32;
@@ -20,7 +21,7 @@ use crate::cluster::cap;
 use crate::error::{AdminError, RequestError};
 use crate::tls;
 
-/// Rounds of a password's hash, unless somebody wants more.
+/// The SCRAM iteration count.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(8_192).unwrap();
 
 const SALT_BYTES: usize = 16;
@@ -51,7 +52,7 @@ impl Admin {
     /// # Errors
     /// Returns the broker's error code and message.
     pub async fn set_user(&self, name: &str, password: &[u8]) -> Result<(), AdminError> {
-        // A broker takes one change for each user in a request.
+        // A request may contain only one change for each user.
         for mechanism in Mechanism::ALL {
             let salt = salt()?;
             let salted = SaltedPassword::of(mechanism, password, &salt, ITERATIONS);
@@ -77,7 +78,7 @@ impl Admin {
     pub async fn delete_user(&self, name: &str) -> Result<(), AdminError> {
         let known = self.users().await?;
         let known = known.into_iter().find(|user| user.name == name);
-        // A broker says best what it does not have.
+        // For an unknown user, one deletion is still sent, so that the broker reports the error.
         let mechanisms = known.map_or(vec![Mechanism::Sha512], |user| user.mechanisms);
         for mechanism in mechanisms {
             let deletion = message!(ScramCredentialDeletion {

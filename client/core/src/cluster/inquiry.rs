@@ -1,8 +1,8 @@
-//! Sends a Metadata request that one broker has answered to further brokers.
+//! Sends a Metadata request that one broker has answered to further brokers. [`super::views`]
+//! merges the responses.
 //!
-//! Promise: a broker that hangs delays one inquiry briefly, and is left out of the next ones until its request ends.
-//!
-//! Not here: what the responses mean together ([`super::views`]).
+//! A broker that hangs delays one query briefly, and is left out of later ones until its request
+//! ends.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -28,10 +28,12 @@ const NEXT_AFTER: Duration = Duration::from_millis(200);
 /// Bounds the wait in a large cluster of which only one broker is reachable.
 const ATTEMPTS_MAX: usize = 4;
 
-/// The second broker changes this often, since it may be cut off together with the first. Each turn needs a connection.
+/// The second broker changes this often, since it may be cut off together with the first. Each
+/// change needs a connection.
 const TURN: Duration = Duration::from_secs(30);
 
-/// A request for which nobody waits any more. It goes on, so that a distant broker is connected by the next inquiry.
+/// A request whose caller has stopped waiting. It continues, so that a distant broker is connected
+/// by the next query.
 #[derive(Debug)]
 pub(super) struct LateRequest(AbortHandle);
 
@@ -47,7 +49,7 @@ impl Drop for LateRequest {
     }
 }
 
-/// What an inquiry needs of the client's connections.
+/// What a query needs of the client's connections.
 pub(super) trait Brokers: Sync {
     /// How long the client has existed.
     fn age(&self) -> Duration;
@@ -122,7 +124,8 @@ impl<'a> Inquiry<'a> {
         }
     }
 
-    /// Gets the views of all brokers that respond in time. With `insists`, the cluster's members get more time.
+    /// Gets the views of all brokers that respond in time. With `needs_all`, the cluster's members
+    /// get more time.
     pub async fn ask_all(&mut self, insists: bool) {
         loop {
             for addr in self.candidates(insists) {
@@ -145,7 +148,8 @@ impl<'a> Inquiry<'a> {
         listed.any(|broker| self.pending.contains_key(&broker.addr))
     }
 
-    /// The addresses that were not asked yet: first the listed brokers, in turns, then the client's other addresses.
+    /// The addresses that were not queried yet: first the listed brokers, in rotation, then the
+    /// client's other addresses.
     fn candidates(&self, includes_slow: bool) -> Vec<String> {
         let mut addrs = Vec::from_iter(self.views[0].brokers().map(|broker| broker.addr));
         addrs.retain(|addr| !self.asked.contains(addr));

@@ -1,9 +1,8 @@
 //! Combines the Metadata responses of several brokers. Pure.
 //!
-//! A broker that is cut off from its controller keeps responding from its old state, without an error. Two things give it
-//! away: the others have higher leader epochs (KIP-320), and they no longer list it.
-//!
-//! Not here: which brokers are asked ([`super::inquiry`]).
+//! A broker that is cut off from its controller keeps responding from its old state, without an
+//! error. Two signs reveal this: the other brokers have higher leader epochs (KIP-320), and they no
+//! longer list it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -78,7 +77,8 @@ struct Newer<'a> {
     partition: &'a MetadataResponsePartition,
 }
 
-/// What `other` knows better. Epochs start again in a recreated topic, so only topics with equal ids are compared.
+/// The partitions for which `other` is newer. Epochs restart in a recreated topic, so only topics
+/// with equal IDs are compared.
 fn newer<'a>(own: &MetadataResponse, other: &'a MetadataResponse) -> Vec<Newer<'a>> {
     let (theirs, mut found) = (described(other), Vec::new());
     for (at, topic) in own.topics.iter().enumerate() {
@@ -108,7 +108,7 @@ pub(super) fn is_behind(own: &MetadataResponse, other: &MetadataResponse) -> boo
     newer.iter().any(|p| p.older.is_none_or(|old| old.1 >= 0))
 }
 
-/// Copies the partitions that `other` knows better, with the addresses of their leaders.
+/// Copies the partitions for which `other` is newer, with the addresses of their leaders.
 pub(super) fn take_newer(own: &mut MetadataResponse, other: &MetadataResponse) {
     for found in newer(own, other) {
         let partitions = &mut own.topics[found.topic].partitions;

@@ -1,9 +1,8 @@
-//! What a consumer has asked brokers for: records, where partitions begin or end, and who leads them.
+//! Tracks a consumer's requests in flight: fetches, offset lookups, epoch validations and metadata
+//! refreshes.
 //!
-//! Promise: a question goes on when the caller stops waiting, so that short waits get an answer, too; it ends with the
-//! consumer. One of a kind is under way at a time.
-//!
-//! Not here: what to ask, and what the answers mean ([`super::Consumer`]).
+//! Each request runs in a task, so it continues when a poll is cancelled, and even short polls make
+//! progress. The tasks end with the consumer. At most one request per key is in flight.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use super::validation::EpochEnd;
 use crate::cluster::TopicInfo;
 use crate::error::MetadataError;
 
-/// What is asked, and of which leader or about which topic.
+/// Identifies a request by its kind, and by its broker or topic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Errand {
     Fetch(i32),
@@ -51,14 +50,15 @@ impl Errands {
         self.under_way.insert(errand, id);
     }
 
-    /// The next that is done; none if it panicked. Waits for ever if nothing is under way.
+    /// Waits for the next request to complete, and returns `None` if its task panicked. Waits
+    /// forever if none is in flight.
     ///
     /// # Cancel safety
-    /// Safe: what is done is kept for the next call.
+    /// Cancel safe: a completed request is kept for the next call.
     pub async fn next(&mut self) -> Option<Done> {
         let (id, done) = match self.tasks.join_next_with_id().await {
             Some(Ok((id, done))) => (id, Some(done)),
-            // That is a bug; what was asked must not count as under way for ever.
+            // The task has panicked. Its request must not stay in flight forever.
             Some(Err(error)) => (error.id(), None),
             None => std::future::pending().await,
         };

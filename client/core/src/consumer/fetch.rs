@@ -1,14 +1,12 @@
-//! One fetch from one leader, and the records taken out of its answer.
+//! Sends one Fetch request to one broker, and decodes the records of its response.
 //!
-//! Promise: every batch's checksum is verified before a record of it is handed out; records before
-//! the offset asked for, markers of transactions, and what a broker says was aborted, are left out.
+//! Each batch's checksum is verified before its records are returned. Records before the fetch
+//! offset, transaction markers and aborted records are skipped.
 //!
 //! A batch may be a thousand times larger when decompressed. If it does not fit into memory beside
-//! the rest of an answer, it is left for the next one. If it does not even fit alone, it is read in
-//! portions: the first that reaches the offset asked for is handed out, and the next fetch asks for
-//! what follows.
-//!
-//! Not here: what to fetch next ([`super::Consumer`]).
+//! the rest of the response, it is left for the next fetch. If it does not even fit alone, it is
+//! read in portions: the first portion that reaches the fetch offset is returned, and the next
+//! fetch continues after it.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hasher};
@@ -34,7 +32,8 @@ use crate::cluster::{DedicatedConnections, cap};
 use crate::error::RequestError;
 use crate::record::{ConsumedRecord, RecordHeader};
 
-/// What the records of one answer take in memory when they are decompressed. A record that is larger alone is refused.
+/// The memory limit for the decompressed records of one response. A single record above it is an
+/// error.
 const HELD_BYTES_MAX: usize = 256 << 20;
 
 /// An uncompressed response within both limits is unpacked in about 200 µs.
@@ -46,7 +45,7 @@ const INLINE_LZ4_BYTES_MAX: usize = 64 << 10;
 /// The encoded size of an empty record.
 const RECORD_BYTES_MIN: usize = 7;
 
-/// What to read of one partition.
+/// One partition of a Fetch request.
 #[derive(Clone, Debug)]
 pub(super) struct Want {
     pub key: PartitionKey,
@@ -55,7 +54,7 @@ pub(super) struct Want {
     pub offset: i64,
     /// From the metadata, or -1. A leader in another epoch refuses the request.
     pub leader_epoch: i32,
-    /// Tells an answer apart from one to an older question.
+    /// The partition's seek epoch, which identifies responses to requests from before a seek.
     pub epoch: u64,
 }
 
@@ -66,7 +65,7 @@ pub(super) struct Got {
     pub result: Result<Taken, Trouble>,
 }
 
-/// Records, and where to go on.
+/// The decoded records of a partition, and the next fetch offset.
 #[derive(Debug, Default)]
 pub(super) struct Taken {
     pub records: Vec<ConsumedRecord>,
@@ -85,14 +84,14 @@ pub(super) enum Trouble {
     Corrupt(RecordsError),
 }
 
-/// The answer of one leader.
+/// The result of one Fetch request, with the partitions that it requested.
 #[derive(Debug)]
 pub(super) struct Fetched {
     pub wants: Vec<Want>,
     pub result: Result<Vec<Got>, RequestError>,
 }
 
-/// Asks one leader for several partitions and waits as long as it may hold the answer back.
+/// Fetches several partitions from one broker. The timeout includes the broker's maximum wait.
 pub(super) async fn fetch(
     connections: Arc<DedicatedConnections>,
     leader: i32,
@@ -127,7 +126,8 @@ async fn ask(
             log_start_offset: -1,
             partition_max_bytes: options.partition_bytes_max,
         });
-        // Those of a topic come together, but for the topic in which the turn begins: it is named twice.
+        // A topic's partitions are adjacent, except that the topic in which the rotation starts is
+        // listed twice.
         match topics.last_mut().filter(|last| *last.topic == *want.key.0) {
             Some(last) => last.partitions.push(partition),
             None => topics.push(message!(FetchTopic {
@@ -201,7 +201,7 @@ async fn unpacked(
     match unpacking.await.map_err(JoinError::try_into_panic) {
         Ok(unpacked) => unpacked,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime ends, and this task with it.
+        // The runtime is shutting down, and will drop this task.
         Err(Err(_)) => std::future::pending().await,
     }
 }
@@ -260,8 +260,9 @@ fn unpack(
     got
 }
 
-/// Which partition is asked for first: only the first that has records may go beyond the limits of an answer, and use all
-/// the room in memory. It is another one after something was read, so that none waits for ever.
+/// The index of the partition to request first. Only the first partition with records may exceed
+/// the response's size limits and use the whole memory budget. The choice changes whenever an
+/// offset advances, so no partition starves.
 fn whose_turn(wants: &[Want]) -> usize {
     let mut hasher = DefaultHasher::new();
     wants.iter().for_each(|want| hasher.write_i64(want.offset));
@@ -269,7 +270,7 @@ fn whose_turn(wants: &[Want]) -> usize {
     usize::try_from(turn).unwrap_or_default()
 }
 
-/// What an answer's records may still take in memory.
+/// The memory that is still available for decoding one response.
 #[derive(Debug)]
 struct Room {
     all: usize,
@@ -307,7 +308,8 @@ impl Room {
         })
     }
 
-    /// How many records to allocate for. The headers are believed as far as the bytes and the reservation allow.
+    /// How many records to allocate for. The headers' counts are capped by the batch sizes and by
+    /// the reservation.
     fn expected_records(&self, bytes: &Bytes) -> usize {
         let headers = batches(bytes.clone()).map_while(Result::ok);
         let counts = headers.map(|(header, batch)| {
@@ -324,12 +326,12 @@ impl Room {
     }
 }
 
-/// The aborted transactions that an answer names, while its batches are read in order.
+/// Filters out the aborted transactions that a response lists, as its batches are read in order.
 #[derive(Debug)]
 pub(crate) struct Aborted {
-    /// By their first offsets.
+    /// The transactions that have not begun yet, sorted by first offset.
     coming: Peekable<IntoIter<AbortedTransaction>>,
-    /// Producers whose transaction has begun.
+    /// The IDs of the producers that are inside an aborted transaction.
     begun: HashSet<i64>,
 }
 
@@ -343,7 +345,7 @@ impl Aborted {
         }
     }
 
-    /// Whether the next batch has something for users.
+    /// Advances to the next batch, and returns whether the application may see its records.
     pub fn shows(&mut self, next: &BatchHeader) -> bool {
         let begins = |aborted: &AbortedTransaction| aborted.first_offset <= next.last_offset();
         while let Some(aborted) = self.coming.next_if(begins) {
@@ -403,8 +405,8 @@ fn read_records(
     Ok(out)
 }
 
-/// Takes all the room for the first portion of a batch that has records from the offset asked for on. Returns the offset
-/// after them.
+/// Spends the whole budget on the first portion of a batch that has records at or after the fetch
+/// offset. Returns the offset after them.
 fn read_portion(
     batch: &Bytes,
     want: &Want,
@@ -527,7 +529,7 @@ mod tests {
                 first_offset
             })
         };
-        // In no particular order, and of one whose end is not in the answer.
+        // The list is unordered, and one transaction's marker is not in the response.
         let aborted = Aborted::new(Some(vec![aborted(5, 8), aborted(0, 7)]));
         let read = read_records(bytes.into(), &want(-1), aborted, &mut Room::new(1 << 20));
         let read = read.unwrap();
@@ -604,7 +606,7 @@ mod tests {
 
     #[test]
     fn an_answer_that_is_too_much_for_memory_is_read_by_turns() {
-        // Two batches for each of three partitions; one batch has room at a time.
+        // Three partitions have two batches each, and only one batch fits into memory at a time.
         let topic = |wants: &[Want]| {
             let partition = |want: &Want| {
                 let both = [

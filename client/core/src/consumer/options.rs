@@ -15,7 +15,7 @@ pub(crate) type PartitionKey = (Arc<str>, i32);
 pub(crate) struct Position {
     pub offset: i64,
     pub topic_id: Option<Uuid>,
-    /// Of the record before the offset.
+    /// The leader epoch of the record before the offset.
     pub leader_epoch: Option<i32>,
 }
 

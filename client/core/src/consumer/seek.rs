@@ -1,6 +1,6 @@
-//! Turns places such as "the start" into offsets, for the partitions of one leader.
+//! Resolves start positions to offsets with ListOffsets, for the partitions of one leader.
 //!
-//! Promise: an answer for each of them, so that one that fails holds up no other.
+//! Each partition gets its own result, so one failure does not delay the others.
 
 use std::sync::Arc;
 
@@ -11,16 +11,16 @@ use crate::cluster::Cluster;
 use crate::error::ConsumeError;
 use crate::offsets::{OffsetAt, ask_leader};
 
-/// A place whose offset is wanted.
+/// A start position to resolve.
 #[derive(Clone, Debug)]
 pub(super) struct Sought {
     pub key: PartitionKey,
     pub at: OffsetAt,
-    /// Tells an answer apart from one to an older question.
+    /// The partition's seek epoch, which identifies responses to requests from before a seek.
     pub epoch: u64,
 }
 
-/// Its offset; none when no record is as late as was asked for.
+/// A lookup and its offset, which is `None` if all records are older than the timestamp.
 pub(super) type Found = (Sought, Result<Option<i64>, ConsumeError>);
 
 pub(super) async fn look_up(

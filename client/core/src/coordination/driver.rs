@@ -54,8 +54,8 @@ pub(super) struct Call {
     /// A whole frame, whose xid the driver replaces.
     pub frame: Bytes,
     pub opcode: i32,
-    /// Set by whoever is first: the driver, which then sends the request, or the caller, which then knows that it was
-    /// never sent.
+    /// Set by the driver before it sends the request, or by the caller when it gives up. Whichever
+    /// sets it first decides whether the request is sent.
     pub claimed: Arc<AtomicBool>,
     pub watch: Option<(String, WatchKind, Sink)>,
     pub response: oneshot::Sender<(ErrorCode, Bytes)>,

@@ -23,11 +23,11 @@ use crate::offsets::{OffsetAt, ask_leader};
 /// The last version of OffsetFetch that names topics. It takes many groups.
 const OFFSET_FETCH_MANY: i16 = 9;
 
-/// What the brokers that responded know.
+/// The results from the brokers that responded.
 #[derive(Debug)]
 pub struct Survey<T> {
     pub items: Vec<T>,
-    /// The other brokers, by id.
+    /// The errors of the other brokers, by broker ID.
     pub failures: Vec<(i32, AdminError)>,
 }
 
@@ -43,7 +43,7 @@ pub struct GroupSurvey {
 /// Offsets by topic and partition. `None` means that all records are older than the requested time.
 pub type Offsets = HashMap<(String, i32), Result<Option<i64>, AdminError>>;
 
-/// Limits a request to one broker.
+/// Applies a timeout to a request to one broker.
 pub(super) async fn limited<T, E: From<RequestError>>(
     broker: i32,
     api: &'static str,

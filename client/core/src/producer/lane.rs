@@ -1,12 +1,13 @@
-//! One partition's batches on the wire: their order, their numbers, what may be sent next.
+//! One partition's batches in flight: their order, their sequence numbers, and which may be sent
+//! next. Pure.
 //!
-//! Promise: batches of a partition are numbered and sent in order, and sent again in order: a batch is
-//! repeated only when nothing behind it is still under way, and nothing new overtakes it. The first batch under a
-//! producer id goes alone: a partition that does not know the id takes whatever comes first. A rejected batch leaves
-//! a gap in the sequence. The batches behind it get a new producer id, but only after the broker has refused the first of
-//! them for that gap, which proves that none is stored. Pure: the time is an argument.
-//!
-//! Not here: requests and brokers ([`super::sender`]).
+//! - Batches are numbered and sent in order. A batch is retried only when no later one is still
+//!   awaiting a response, and no new batch overtakes it.
+//! - The first batch of a producer ID is sent alone, because a partition that does not know the ID
+//!   accepts any sequence.
+//! - A rejected batch leaves a gap in the sequence. The later batches get a new producer ID, but
+//!   only after the broker has rejected the first of them for that gap, which proves that none is
+//!   stored.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,12 +30,12 @@ pub(crate) struct Identity {
     pub epoch: i16,
 }
 
-/// A batch on the wire, or waiting to be repeated.
+/// A batch that awaits a response or a retry.
 #[derive(Debug)]
 pub(crate) struct Flight {
-    /// Of its own among all flights.
+    /// Unique among all batches in flight, including the parts of a split batch.
     pub id: u64,
-    /// The batch that its records were collected in.
+    /// The ID of the accumulator's batch that the records came from.
     pub batch: u64,
     pub bytes: Bytes,
     pub deliveries: PendingDeliveries,
@@ -51,20 +52,20 @@ pub(crate) struct Lane {
     identity: Option<Identity>,
     /// The producer id under which the partition has stored a batch.
     known_as: Option<i64>,
-    /// The identity that a failed batch made useless.
+    /// The producer ID and epoch that a failed batch has made unusable for this partition.
     spent: Option<Identity>,
     next_sequence: i32,
-    /// No flight can be stored with its present sequence numbers.
+    /// No batch in flight can be stored with its present sequence numbers.
     is_gap_confirmed: bool,
     not_before: Option<Instant>,
     failures: u32,
     pub last_error: String,
 }
 
-/// What a broker's code means for a batch.
+/// What to do with a batch, given the error code of its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is in the log, from this answer or an earlier one.
+    /// The batch is in the log, from this attempt or an earlier one.
     Stored,
     /// Send it again.
     Again,
@@ -91,12 +92,12 @@ impl Lane {
         }
     }
 
-    /// The oldest batch of which something is not settled.
+    /// The accumulator ID of the oldest batch that has records in flight.
     pub fn oldest(&self) -> Option<u64> {
         self.flights.front().map(|flight| flight.batch)
     }
 
-    /// Without numbers that the partition knows, two batches on the wire could change places when one is repeated.
+    /// Until the partition knows the producer's sequence, a retry could reorder two batches.
     fn in_flight_max(&self) -> usize {
         match self.identity {
             Some(Identity { id, .. }) if self.known_as == Some(id) => IN_FLIGHT_MAX,
@@ -104,18 +105,19 @@ impl Lane {
         }
     }
 
-    /// Until when the lane rests after a failure.
+    /// The end of the backoff after a failure, if it is still running.
     pub fn rests_until(&self, now: Instant) -> Option<Instant> {
         self.not_before.filter(|at| *at > now)
     }
 
-    /// Whether a new batch may be taken on.
+    /// Whether a new batch may be sent.
     pub fn has_room(&self) -> bool {
         self.flights.len() < self.in_flight_max() && self.flights.iter().all(|flight| flight.sent)
     }
 
-    /// The first number for the next batch of `count` records under the producer's `current`
-    /// identity, or none while that one is used up here, or batches of an older one are on the wire.
+    /// Reserves sequence numbers for `count` records, and returns the first. Returns `None` if
+    /// `current` is unusable for this partition, or while batches of an earlier producer ID or
+    /// epoch are in flight.
     pub fn number(&mut self, current: Identity, count: usize) -> Option<i32> {
         if self.spent == Some(current) {
             return None;
@@ -132,23 +134,24 @@ impl Lane {
 
     fn advance(&mut self, count: usize) -> i32 {
         let first = self.next_sequence;
-        // Sequence numbers continue at 0 behind the largest.
+        // Sequence numbers wrap around to 0.
         let next = (i64::from(first) + count as i64) % (i64::from(i32::MAX) + 1);
         self.next_sequence = next as i32;
         first
     }
 
-    /// Whether the lane needs a new identity.
+    /// Whether `current` is unusable for this partition.
     pub fn needs_other_than(&self, current: Identity) -> bool {
         self.spent == Some(current)
     }
 
-    /// Puts a batch on the wire.
+    /// Adds a batch that is being sent.
     pub fn launch(&mut self, flight: Flight) {
         self.flights.push_back(flight);
     }
 
-    /// The batch to be sent again now: the first of those that wait, if nothing behind is under way.
+    /// Returns the first batch that awaits a retry and marks it as sent, unless a later batch still
+    /// awaits a response.
     pub fn relaunch(&mut self, now: Instant) -> Option<&Flight> {
         if self.is_gap_confirmed || self.rests_until(now).is_some() {
             return None;
@@ -162,7 +165,7 @@ impl Lane {
         Some(flight)
     }
 
-    /// What a code means for a flight.
+    /// Decides what to do with a batch, given the error code of its response.
     pub fn judge(&self, id: u64, code: ErrorCode) -> Verdict {
         match code {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => Verdict::Stored,
@@ -171,7 +174,7 @@ impl Lane {
             {
                 Verdict::Renumber
             }
-            // Something before it is missing, and is waiting to be repeated.
+            // An earlier batch is missing, and awaits its retry.
             ErrorCode::OutOfOrderSequenceNumber if self.place_of(id) != Some(0) => Verdict::Again,
             ErrorCode::MessageTooLarge if self.holds_more_than(id, 1) => Verdict::TooLarge,
             code if code.is_retriable() => Verdict::Again,
@@ -188,7 +191,7 @@ impl Lane {
         flight.is_some_and(|flight| flight.deliveries.len() > records)
     }
 
-    /// Takes a stored flight out.
+    /// Removes a batch that was stored.
     pub fn stored(&mut self, id: u64) -> Option<Flight> {
         let at = self.place_of(id)?;
         self.failures = 0;
@@ -197,8 +200,9 @@ impl Lane {
         self.flights.remove(at)
     }
 
-    /// Puts parts of a flight in its place, to be sent one after the other, each at most `bytes_max` large before compression
-    /// and at most half of it. They are numbered from `first` on. Returns how many there are, and the size that was chosen.
+    /// Replaces a batch with parts that are sent in order. Before compression, each part has at
+    /// most `bytes_max` and at most half of the batch. Their IDs start at `first`. Returns the
+    /// number of parts and the size limit that was used.
     pub fn divide(
         &mut self,
         id: u64,
@@ -218,7 +222,7 @@ impl Lane {
                 batch: whole.batch,
                 bytes: part.bytes,
                 deliveries: deliveries.split_to(part.records),
-                // The last one gives the room back.
+                // The last part releases the buffer memory.
                 permits: if place == count { whole.permits } else { 0 },
                 born: whole.born,
                 sent: false,
@@ -229,7 +233,7 @@ impl Lane {
         Ok((count, bytes_max))
     }
 
-    /// Marks a flight to be repeated; says how many failures there were in a row.
+    /// Marks a batch for a retry, and returns the number of consecutive failures.
     pub fn again(&mut self, id: u64, why: String) -> Option<u32> {
         let flight = self.flights.iter_mut().find(|flight| flight.id == id)?;
         flight.sent = false;
@@ -242,7 +246,7 @@ impl Lane {
         self.not_before = Some(now + wait);
     }
 
-    /// Takes a rejected flight out, and keeps those behind it.
+    /// Removes a rejected batch, and keeps the later ones.
     pub fn skip(&mut self, id: u64) -> Option<Flight> {
         let at = self.place_of(id)?;
         self.flights
@@ -252,7 +256,7 @@ impl Lane {
         self.flights.remove(at)
     }
 
-    /// Applies [`Verdict::Renumber`].
+    /// Applies [`BatchAction::Renumber`].
     pub fn confirm_gap(&mut self, id: u64) {
         self.is_gap_confirmed |= self.place_of(id) == Some(0);
         if let Some(flight) = self.flights.iter_mut().find(|flight| flight.id == id) {
@@ -260,13 +264,13 @@ impl Lane {
         }
     }
 
-    /// The first flight, if all of them wait for [`renumber`](Self::renumber).
+    /// The ID of the first batch, if all batches wait for [`renumber`](Self::renumber).
     pub fn awaiting_identity(&self) -> Option<u64> {
         let is_ready = self.is_gap_confirmed && self.flights.iter().all(|flight| !flight.sent);
         Some(self.flights.front().filter(|_| is_ready)?.id)
     }
 
-    /// Numbers all flights from 0, with an identity that this partition has not seen.
+    /// Numbers all batches from 0, with a producer ID that this partition has not seen.
     pub fn renumber(&mut self, fresh: Identity) -> Result<(), Arc<str>> {
         (self.identity, self.next_sequence, self.is_gap_confirmed) = (Some(fresh), 0, false);
         let mut flights = std::mem::take(&mut self.flights);
@@ -280,7 +284,7 @@ impl Lane {
         outcome.map_err(|error| error.to_string().into())
     }
 
-    /// Takes a refused flight out, and those behind it, whose numbers now follow a gap.
+    /// Removes a rejected batch and all later ones, whose sequence numbers now follow a gap.
     pub fn refused(&mut self, id: u64) -> Option<(Flight, Vec<Flight>)> {
         let at = self.place_of(id)?;
         let mut failed = self.flights.split_off(at);
@@ -290,7 +294,8 @@ impl Lane {
         Some((first, failed.into()))
     }
 
-    /// Takes everything out if the oldest is older than allowed. It may still be stored, and the others after it.
+    /// Removes all batches if the first was created at or before `oldest`. It may still be stored,
+    /// and so may the later ones.
     pub fn expire(&mut self, oldest: Instant) -> Vec<Flight> {
         if self.oldest_born().is_none_or(|born| born > oldest) {
             return Vec::new();
@@ -302,22 +307,23 @@ impl Lane {
         self.flights.drain(..).collect()
     }
 
-    /// Everything, whatever became of it.
+    /// Returns all batches, whatever their state.
     pub fn into_flights(self) -> VecDeque<Flight> {
         self.flights
     }
 
-    /// When the oldest flight was begun.
+    /// When the oldest batch was created.
     pub fn oldest_born(&self) -> Option<Instant> {
         self.flights.front().map(|flight| flight.born)
     }
 
-    /// Whether the oldest flight waits to be repeated.
+    /// Whether the oldest batch awaits a retry.
     pub fn has_retry(&self) -> bool {
         self.flights.front().is_some_and(|flight| !flight.sent)
     }
 
-    /// Gives the identity up: one of its numbers was used for a batch that will never be stored.
+    /// Stops using the producer ID and epoch, because a batch that will never be stored has used
+    /// their sequence numbers.
     pub fn spend(&mut self) {
         if self.identity.is_some() {
             self.spent = self.identity.take();
@@ -351,7 +357,7 @@ mod tests {
         lane.launch(flight(id, 0));
     }
 
-    /// Of a partition that knows the producer.
+    /// The state of a partition that already knows the producer.
     fn lane_with(flights: u64) -> Lane {
         let mut lane = Lane::new();
         lane.number(US, 0).unwrap();

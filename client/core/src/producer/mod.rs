@@ -1,10 +1,9 @@
 //! Sends records in batches, exactly once per delivery.
 //!
-//! Promise: [`Producer::send`] waits for buffer room only; the [`Delivery`] it returns resolves
-//! when the record is durable or given up. Records of one partition are stored in the order they
-//! were sent. With idempotence, the default, a repeated batch is stored once.
-//!
-//! Not here: records that nobody acknowledges, whose fate nobody would know.
+//! [`Producer::send`] waits only for metadata and buffer space. The [`Delivery`] that it returns
+//! resolves when the record is durable or has failed. Records of one partition are stored in the
+//! order in which they were sent. With idempotence, the default, a retried batch is stored once.
+//! There is no `acks=0`, so every record gets a result.
 
 mod delivery;
 mod lane;
@@ -58,7 +57,7 @@ pub enum Acks {
 }
 
 impl Acks {
-    /// How the protocol says it.
+    /// The value of the request's `acks` field.
     pub(crate) const fn code(self) -> i16 {
         match self {
             Acks::All => -1,
@@ -94,7 +93,7 @@ impl ProducerBuilder {
         let options = Options {
             linger: Duration::from_millis(5),
             batch_bytes: 128 << 10,
-            // What a topic takes by default (max.message.bytes), less the header of its batch.
+            // A topic's default `max.message.bytes`, less the batch header.
             record_bytes_max: 1 << 20,
             compression: Compression::None,
             buffered_bytes_max: 32 << 20,
@@ -228,7 +227,7 @@ impl ProducerBuilder {
     }
 }
 
-/// What callers and the sending task have in common.
+/// The state that callers share with the sender task.
 #[derive(Debug)]
 pub(crate) struct Shared {
     queues: Mutex<Queues>,
@@ -237,12 +236,12 @@ pub(crate) struct Shared {
     buffer: Semaphore,
     undelivered: AtomicU64,
     last_retry: Mutex<Option<String>>,
-    /// Of a producer whose records belong to transactions.
+    /// Present if the producer is transactional.
     scope: Option<Arc<Scope>>,
 }
 
 impl Shared {
-    /// Why nothing more is to be sent: the transaction has failed.
+    /// The error that has failed the current transaction, after which nothing more is sent.
     fn doom(&self) -> Option<DeliveryError> {
         self.scope.as_ref()?.failed()
     }
@@ -280,10 +279,10 @@ struct Inner {
     cluster: Arc<Cluster>,
     partitioner: Option<Custom>,
     shared: Arc<Shared>,
-    /// Bounded by the callers: each waits for the answer to its one command.
+    /// Bounded in practice, because each caller waits for its command to complete.
     commands: mpsc::UnboundedSender<Command>,
     options: Options,
-    /// By topic.
+    /// The sticky partitioner of each topic.
     sticky: Mutex<BTreeMap<String, Sticky>>,
 }
 
@@ -340,7 +339,8 @@ impl Producer {
         self.settle().await;
     }
 
-    /// Flushes; false if the sending task is gone, so that nobody can say what became of the records.
+    /// Flushes, and returns false if the sender task has ended, in which case the records' outcome
+    /// is unknown.
     async fn settle(&self) -> bool {
         let (done, wait) = oneshot::channel();
         self.inner.commands.send(Command::Flush(done)).is_ok() && wait.await.is_ok()
@@ -442,7 +442,8 @@ impl Inner {
         place.partition
     }
 
-    /// Sends off the batches that linger, and reserves bytes of the buffer once they are free.
+    /// Flushes the lingering batches, and reserves `permits` bytes of the buffer once they are
+    /// free.
     async fn wait_for_buffer(&self, permits: u32) -> Result<(), SendError> {
         self.shared.queues().flush();
         self.shared.wake.notify_one();
@@ -452,7 +453,7 @@ impl Inner {
     }
 }
 
-/// The clock of this machine, as records carry it.
+/// The wall-clock time, as a record timestamp.
 fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| {

@@ -1,10 +1,8 @@
-//! Which partition a record goes to.
+//! Chooses the partition of a record that names none.
 //!
-//! Promise: a key goes where Kafka's Java client, librdkafka or sarama would put it, so clients can share a topic.
-//! Records without a key fill one partition's batch before they move on to the next: full batches are cheap. They pass
-//! over partitions without a leader.
-//!
-//! Not here: a partition the caller chose.
+//! A key goes where Kafka's Java client, librdkafka or sarama would put it, so that clients can
+//! share a topic. Records without a key fill one partition's batch before they move on to the next,
+//! because full batches are cheaper. They skip partitions without a leader.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -79,23 +77,23 @@ fn murmur2(data: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// Where records without a key go at the moment.
+/// The current partition for records without a key.
 #[derive(Debug, Default)]
 pub(crate) struct Sticky {
     turn: usize,
     bytes: usize,
 }
 
-/// Where a record without a key goes.
+/// The partition that was chosen for a record without a key.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub partition: usize,
-    /// Whether it was another one's turn that has no leader.
+    /// Whether a partition was skipped because it has no leader.
     pub passed_over: bool,
 }
 
 impl Sticky {
-    /// Starts anywhere, so that short-lived producers spread their records.
+    /// Starts at a random partition, so that short-lived producers spread their records.
     pub fn random() -> Sticky {
         Sticky {
             turn: RandomState::new().hash_one(0) as usize,
@@ -117,7 +115,7 @@ impl Sticky {
         }
         let partition = |turn: usize| turn.checked_rem(partitions).unwrap_or(0);
         let mut turns = (0..partitions).map(|ahead| self.turn.wrapping_add(ahead));
-        // If none has a leader, one is as good as the other.
+        // If no partition has a leader, any will do.
         let turn = turns.find(|turn| is_led(partition(*turn)));
         let turn = turn.unwrap_or(self.turn);
         let passed_over = turn != self.turn;

@@ -1,8 +1,7 @@
-//! A batch that is too large for its topic, in smaller ones; and a batch under another producer id.
+//! Splits a batch that is too large for its topic, and rebuilds a batch with another producer ID.
 //!
-//! Promise: the records of parts keep their order and their numbers, so that what was sent behind them still follows.
-//!
-//! Not here: what becomes of the batch in its lane ([`super::lane`]).
+//! The records of a split batch keep their order and their sequence numbers, so the batches sent
+//! after it still follow without a gap.
 
 use std::error::Error;
 
@@ -11,7 +10,7 @@ use logd_proto::record_batch::{
     BatchBuilder, BatchHeader, Compression, HEADER_BYTES, Record, Records,
 };
 
-/// What surrounds a record's bytes, at most, and those of a header.
+/// The maximum encoding overhead of a record, and of a header.
 const AROUND_RECORD: usize = 40;
 const AROUND_HEADER: usize = 10;
 
@@ -22,8 +21,9 @@ pub(super) struct Part {
     pub records: usize,
 }
 
-/// Divides a batch into parts of at most `bytes_max` before compression, and of half its size in any case: a batch of several
-/// records has at least two. Only a record that is larger has a larger part, for itself. Returns the size that it chose.
+/// Splits a batch into parts of at most `bytes_max` before compression, and at most half of its
+/// size, so a batch of several records yields at least two. A larger record gets a part of its own.
+/// Also returns the size limit that was used.
 pub(super) fn parts(batch: &Bytes, bytes_max: usize) -> Result<(Vec<Part>, usize), Box<dyn Error>> {
     let records = Records::open(batch, i32::MAX as usize)?;
     let header = records.header();
@@ -71,12 +71,12 @@ fn size(record: &Record<'_>) -> usize {
     length(record.key) + length(record.value) + headers.sum::<usize>() + AROUND_RECORD
 }
 
-/// An empty batch that goes on `place` records behind the beginning of another one.
+/// An empty batch whose first record is the one at `offset_delta` in `whole`.
 fn begun(whole: &BatchHeader, place: i32) -> BatchBuilder {
     let codec = whole.attributes.compression().unwrap_or(Compression::None);
     let mut part = BatchBuilder::new().compression(codec);
     if whole.has_producer() {
-        // Sequence numbers continue at 0 behind the largest.
+        // Sequence numbers wrap around to 0.
         let sequence = whole.base_sequence.wrapping_add(place) & i32::MAX;
         part = part.producer(whole.producer_id, whole.producer_epoch, sequence);
     }

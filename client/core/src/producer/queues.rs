@@ -1,10 +1,7 @@
-//! Records waiting to be sent, in batches per partition.
+//! The record accumulator: unsent records, in a queue of batches for each partition. Pure.
 //!
-//! Promise: batches of a partition leave in the order they were begun; a batch is due when it is full,
-//! has lingered long enough, or somebody flushes. Pure: the time is an argument.
-//!
-//! Not here: what is on the wire ([`super::lane`]), and how much may wait in all (the producer's
-//! semaphore).
+//! A partition's batches leave in the order of their creation. A batch is due when it is full, has
+//! lingered long enough, or is flushed. The producer's semaphore limits the total size.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,12 +31,12 @@ impl LaneKey {
 /// Records that will be sent together.
 #[derive(Debug)]
 pub(crate) struct Batch {
-    /// Ascending in the order batches were begun.
+    /// Increases with each new batch.
     pub id: u64,
     pub builder: BatchBuilder,
     pub lease: BufferLease,
     pub deliveries: PendingDeliveries,
-    /// What it holds of the producer's buffer.
+    /// The bytes of the producer's buffer that this batch holds.
     pub permits: usize,
     pub born: Instant,
     full: bool,
@@ -56,9 +53,10 @@ pub(crate) struct Limits {
 pub(crate) struct Queues {
     limits: Limits,
     pub buffers: Arc<BufferPool>,
-    /// Those that are emptied go: each look at what is due would pass every partition that ever had records.
+    /// Empty queues are removed, or each scan for due batches would visit every partition that ever
+    /// had records.
     topics: BTreeMap<Arc<str>, BTreeMap<i32, VecDeque<Batch>>>,
-    /// Topics that have refused full batches, and how large theirs are since.
+    /// The reduced batch size of each topic that has rejected a batch as too large.
     smaller: BTreeMap<Arc<str>, usize>,
     next_id: u64,
     /// Batches older than this do not linger.
@@ -66,11 +64,11 @@ pub(crate) struct Queues {
     /// Whether the sender will wake up for a lingering batch. Younger batches are due no earlier.
     has_timer: bool,
     pub closed: bool,
-    /// Topics in which records were kept from a partition because it has no leader.
+    /// The topics in which the partitioner has skipped a partition without a leader.
     pub unled: BTreeSet<Arc<str>>,
 }
 
-/// What a caller of [`Queues::push`] gets.
+/// The result of [`RecordAccumulator::push`].
 #[derive(Debug)]
 pub(crate) struct Pushed {
     pub delivery: Delivery,
@@ -141,7 +139,7 @@ impl Queues {
         smaller.unwrap_or(self.limits.batch_bytes)
     }
 
-    /// Fills a topic's batches no further than this from now on.
+    /// Reduces the size of a topic's future batches.
     pub fn fill_less(&mut self, topic: &Arc<str>, bytes: usize) {
         self.smaller.insert(Arc::clone(topic), bytes);
     }
@@ -154,7 +152,7 @@ impl Queues {
         })
     }
 
-    /// Lanes whose oldest batch is due, each with the id of that batch.
+    /// The partitions whose oldest batch is due, each with the ID of that batch.
     pub fn due(&self, now: Instant) -> Vec<(u64, LaneKey)> {
         let due = self
             .fronts()
@@ -179,7 +177,7 @@ impl Queues {
         }
     }
 
-    /// Takes a lane's oldest batch if it is due.
+    /// Takes a partition's oldest batch if it is due.
     pub fn take(&mut self, key: &LaneKey, now: Instant) -> Option<Batch> {
         self.due_len(key, now)?;
         let lanes = self.topics.get_mut(&key.topic)?;
@@ -194,7 +192,7 @@ impl Queues {
         batch
     }
 
-    /// How many records a lane's oldest batch holds, if it is due.
+    /// The number of records in a partition's oldest batch, if it is due.
     pub fn due_len(&self, key: &LaneKey, now: Instant) -> Option<usize> {
         let front = self.topics.get(&key.topic)?.get(&key.partition)?.front()?;
         (self.due_at(front) <= now).then(|| front.builder.len())

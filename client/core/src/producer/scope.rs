@@ -1,13 +1,13 @@
-//! What a transactional producer and its sending task have in common.
+//! The transaction state that a producer shares with its sender task.
 //!
-//! Promise: after the first record that was not stored, nothing more of the transaction is sent.
+//! Once a record has failed, nothing more of its transaction is sent.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::lane::Identity;
 use crate::error::DeliveryError;
 
-/// The transactions of one producer, one after the other.
+/// The state of a producer's current transaction.
 #[derive(Debug)]
 pub(crate) struct Scope {
     pub id: Arc<str>,
@@ -52,7 +52,7 @@ impl Scope {
         self.state().open
     }
 
-    /// The transaction cannot be committed any more. The first reason counts.
+    /// Makes the transaction impossible to commit. The first error is kept.
     pub fn fail(&self, why: &DeliveryError) {
         self.state().failed.get_or_insert_with(|| why.clone());
     }
@@ -61,7 +61,7 @@ impl Scope {
         self.state().failed.clone()
     }
 
-    /// The transaction is over; the next one has this identity.
+    /// Resets the state for the next transaction, which uses this producer ID and epoch.
     pub fn renew(&self, identity: Identity) {
         *self.state() = State {
             identity,

@@ -1,10 +1,8 @@
-//! The producer's task: takes due batches, sends them to their leaders, settles their fate.
+//! The producer's sender task. It takes due batches from [`super::accumulator`], sends them to
+//! their leaders in the order that [`super::in_flight`] allows, and completes their deliveries.
 //!
-//! Promise: this task alone owns what is on the wire; every batch it takes ends in exactly one
-//! delivery result, at the latest when its time is over.
-//!
-//! Not here: the rules of order and numbering ([`super::lane`]), when a batch is due
-//! ([`super::queues`]).
+//! Only this task owns the batches in flight. Each batch gets exactly one result, at the latest at
+//! its delivery timeout.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -39,11 +37,11 @@ const ISOLATED_RECORDS_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(super) enum Command {
-    /// Answered when everything sent before is settled.
+    /// Completes when all earlier records are acknowledged or have failed.
     Flush(oneshot::Sender<()>),
 }
 
-/// What the task's helpers report.
+/// The result of a background request.
 #[derive(Debug)]
 enum Report {
     Identity(Result<Identity, RequestError>),
@@ -56,7 +54,7 @@ struct Node {
     jobs: mpsc::UnboundedSender<Vec<Item>>,
 }
 
-/// The producer id all lanes share.
+/// The state of the producer ID that all partitions share.
 #[derive(Debug, PartialEq)]
 enum Identification {
     Unknown,
@@ -65,7 +63,7 @@ enum Identification {
 }
 
 impl Identification {
-    /// The last one, which lanes go on with that have not used it up.
+    /// The latest producer ID. Partitions that have not invalidated it keep using it.
     fn known(&self) -> Option<Identity> {
         match self {
             Identification::Unknown => None,
@@ -84,14 +82,14 @@ pub(super) struct Sender {
     lanes: BTreeMap<LaneKey, Lane>,
     nodes: HashMap<i32, Node>,
     identification: Identification,
-    /// How often in a row nobody gave out a producer id, and why the last time.
+    /// The number of consecutive InitProducerId failures, and the last error.
     unidentified: Option<(u32, RequestError)>,
     flights: u64,
     /// Working memory for compression; `None` if no batch was built since the buffers were trimmed.
     scratch: Option<Vec<u8>>,
     refreshing: HashSet<Arc<str>>,
     flushes: Vec<(u64, oneshot::Sender<()>)>,
-    // Bounded by what is outstanding: one answer per request, one report per helper.
+    // The channels are bounded in practice: each outstanding request sends one message.
     answers: (
         mpsc::UnboundedSender<Answered>,
         mpsc::UnboundedReceiver<Answered>,
@@ -127,7 +125,7 @@ impl Sender {
         }
     }
 
-    /// Runs until the producer is dropped and everything is settled.
+    /// Runs until the producer is dropped and all batches are complete.
     pub async fn run(mut self) {
         let mut abandoned = false;
         loop {
@@ -173,7 +171,7 @@ impl Sender {
         true
     }
 
-    /// The id of the oldest batch that is not settled.
+    /// The ID of the oldest incomplete batch.
     fn oldest(&self) -> Option<u64> {
         let waiting = self.shared.queues().oldest();
         let flying = self.lanes.values().filter_map(Lane::oldest).min();
@@ -191,7 +189,7 @@ impl Sender {
             .partition(|(bound, _)| *bound <= oldest);
         self.flushes = waiting;
         for (_, done) in done {
-            // Whoever flushed may have gone.
+            // The caller may have stopped waiting.
             done.send(()).ok();
         }
     }
@@ -286,7 +284,7 @@ impl Sender {
         node.jobs.send(items).ok();
     }
 
-    /// The batch a lane may send next: a repeated one first.
+    /// The next batch that a partition may send. Retries come first.
     fn next_of(&mut self, key: LaneKey, now: Instant) -> Option<Item> {
         if let Some(first) = self.lanes.get(&key).and_then(Lane::awaiting_identity) {
             let fresh = self.identity_for(&key)?;
@@ -358,7 +356,8 @@ impl Sender {
         }
     }
 
-    /// The identity for a lane's next batch; asks a broker for one if there is none it can use.
+    /// The producer ID for a partition's next batch. Requests a new one if the partition cannot use
+    /// the current one.
     fn identity_for(&mut self, key: &LaneKey) -> Option<Identity> {
         if let Some(scope) = &self.shared.scope {
             let known = scope.identity();
@@ -398,7 +397,8 @@ impl Sender {
                 let known = self.identification.known();
                 self.identification = known.map_or(Identification::Unknown, Identification::Known);
                 if error.is_retriable() {
-                    // Who still needs one asks again, until its time is over.
+                    // Partitions that still need a producer ID request one again, until their
+                    // batches expire.
                     let failures = self.unidentified.take().map_or(0, |(times, _)| times);
                     self.unidentified = Some((failures.saturating_add(1), error));
                     return;
@@ -419,7 +419,7 @@ impl Sender {
         }
     }
 
-    /// Asks for a topic's metadata in the background, once at a time.
+    /// Refreshes a topic's metadata in the background, unless that is already in progress.
     fn refresh(&mut self, topic: &Arc<str>) {
         if !self.refreshing.insert(Arc::clone(topic)) {
             return;
@@ -430,7 +430,7 @@ impl Sender {
             if let Err(error) = cluster.refresh(&topic).await {
                 tracing::debug!(target: LOG_TARGET, %topic, %error, "no metadata");
             }
-            // While there is no leader, asking again at once would only keep everybody busy.
+            // The pause prevents a busy loop while a partition has no leader.
             tokio::time::sleep(pause).await;
             reports.send(Report::Refreshed(topic)).ok();
         });
@@ -456,7 +456,7 @@ impl Sender {
         };
         let answer = match result {
             Ok(answer) => answer,
-            // Never written, and never will be.
+            // The request was not sent, and a retry would fail in the same way.
             Err(error @ (RequestError::Encode(_) | RequestError::Unsupported { .. })) => {
                 let error = DeliveryError::Encode(error.to_string().into());
                 return self.refuse(&key, id, error);
@@ -553,7 +553,8 @@ impl Sender {
         }
     }
 
-    /// Gives up what is older than the retry policy allows, and all of a transaction that cannot be committed any more.
+    /// Fails the batches whose delivery timeout has passed, and all batches of a failed
+    /// transaction.
     fn expire(&mut self, now: Instant) {
         let doom = self.shared.doom();
         let after = match doom {
@@ -604,7 +605,7 @@ impl Sender {
         }
     }
 
-    /// Why there is no producer id that a lane can use, if that is what it waits for.
+    /// The last InitProducerId error, if the partition is waiting for a producer ID.
     fn lacks_identity(&self, lane: Option<&Lane>) -> Option<&RequestError> {
         let (_, error) = self.unidentified.as_ref()?;
         let known = self.identification.known();
@@ -643,7 +644,7 @@ impl Sender {
 }
 
 impl Drop for Sender {
-    /// Nobody else would send what is left, or say so: the runtime has ended, or this task has failed.
+    /// Fails the remaining batches if the runtime has shut down or this task has panicked.
     fn drop(&mut self) {
         let queued = {
             let mut queues = self.shared.queues();

@@ -1,8 +1,9 @@
-//! Records of several partitions, and how far a group has read, that are committed together or not at all.
+//! Transactions, which commit records in several partitions and a group's offsets atomically.
 //!
-//! Promise: a producer has one transaction at a time, and [`Transaction::commit`] or [`Transaction::abort`] ends it. Whoever
-//! begins with the same id later is the only one from then on. Each transaction has an epoch of its own (KIP-890): what arrives
-//! late cannot get into the next one.
+//! A producer has one transaction at a time, which [`Transaction::commit`] or
+//! [`Transaction::abort`] ends. A later producer with the same transactional ID fences it. Each
+//! transaction has its own epoch (KIP-890), so a delayed request cannot become part of the next
+//! one.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -22,7 +23,7 @@ use crate::record::Record;
 
 const LOG_TARGET: &str = "logd_client::producer::transaction";
 
-/// The feature by which a cluster says that it has the newer rules, and the level from which on it does.
+/// The feature, and its minimum level, with which a cluster supports KIP-890.
 const FEATURE: (&str, i16) = ("transaction.version", 2);
 
 /// Builds a [`TransactionalProducer`].
@@ -71,7 +72,7 @@ impl TransactionalProducerBuilder {
         let scope = Arc::new(Scope::new(self.id, identity));
         let mut producer = self.producer.idempotence(true).acks(Acks::All);
         let patience = &mut producer.options.retry.give_up_after;
-        // A record that arrives later is refused anyway.
+        // The broker would reject a record that arrives after the transaction timeout.
         *patience = self.timeout.min(*patience);
         let manager = Arc::new(TransactionManager {
             producer: producer.start(Some(Arc::clone(&scope))),
@@ -146,12 +147,12 @@ impl TransactionManager {
         if !self.scope.is_open() {
             return Ok(());
         }
-        // What still waits need not be sent.
+        // Records that are still buffered need not be sent.
         self.scope.fail(&DeliveryError::Aborted);
         self.producer.flush().await;
         let next = match self.end(false).await {
-            // It is over already: it took too long, or the answer to its end was lost. If somebody else has begun with
-            // this id, the next question is refused, too.
+            // The transaction has already ended: it timed out, or the response to EndTxn was lost.
+            // If another producer has taken over the transactional ID, InitProducerId fails too.
             Err(TransactionError::Fenced { .. }) => self.begin_anew().await?,
             Err(error) if error.kafka_code() == Some(ErrorCode::InvalidTxnState) => {
                 self.begin_anew().await?
@@ -184,7 +185,8 @@ impl TransactionManager {
         let end = || coordinator.end(identity, commits, &doubt);
         let ended = coordinator.cluster.retrying(end).await;
         ended.map_err(|error| match doubt.into_inner() {
-            // That attempt may have ended it, whatever was said to the later ones.
+            // That attempt may have committed the transaction, whatever the later attempts
+            // returned.
             Some(doubt) if commits => {
                 tracing::debug!(target: LOG_TARGET, %error, "result of retrying a commit whose outcome was unknown");
                 doubt
@@ -303,7 +305,8 @@ impl Transaction<'_> {
     }
 }
 
-/// Whether offsets belong to the transaction is not known; without an answer it must not be committed.
+/// Fails the transaction when dropped. Without a response, it is unknown whether the offsets belong
+/// to the transaction, so it must not be committed.
 struct Doubt<'a>(Option<&'a Scope>);
 
 impl Doubt<'_> {
@@ -320,7 +323,7 @@ impl Drop for Doubt<'_> {
     }
 }
 
-/// The broker that decides about the transactions of an id.
+/// Sends requests to the coordinator of a transactional ID.
 #[derive(Clone, Debug)]
 struct Coordinator {
     cluster: Arc<Cluster>,
@@ -329,7 +332,8 @@ struct Coordinator {
 }
 
 impl Coordinator {
-    /// Gets an identity for the next transaction. Without a known one, everybody else who has this id is refused from then on.
+    /// Gets the producer ID and epoch for the next transaction. Without `known`, this fences all
+    /// other producers with the same transactional ID.
     async fn begin(&self, known: Option<Identity>) -> Result<Identity, TransactionError> {
         self.cluster.retrying(|| self.begin_once(known)).await
     }
@@ -338,7 +342,8 @@ impl Coordinator {
         let timeout = self.cluster.settings.request_timeout;
         let any = self.cluster.any_connection().await?;
         if any.feature(FEATURE.0, timeout).await? < FEATURE.1 {
-            // A cluster that has just begun has no coordinators yet, and says so.
+            // A cluster that has just started has no coordinator yet, and returns a retriable
+            // error.
             return match self.cluster.coordinator_of_transactions(&self.id).await {
                 Err(error) if error.is_retriable() => Err(error.into()),
                 _ => Err(TransactionError::Unsupported),
@@ -361,8 +366,8 @@ impl Coordinator {
         })
     }
 
-    /// Ends a transaction; returns the identity for the next one. Notes in `doubt` an error after which it may have ended
-    /// all the same.
+    /// Ends a transaction, and returns the producer ID and epoch for the next one. Stores in
+    /// `uncertain` the first error despite which the transaction may have ended.
     async fn end(
         &self,
         now: Identity,

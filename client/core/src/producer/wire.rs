@@ -1,10 +1,8 @@
-//! Produce requests: several partitions' batches to one broker, and the answers taken apart.
+//! Sends the batches of several partitions to one broker in Produce requests, and splits the
+//! responses by partition.
 //!
-//! Promise: one task per broker starts requests in the order they were handed to it, so a partition's
-//! batches reach its leader in order; every batch handed over is answered for, and none waits for more than one attempt to
-//! connect.
-//!
-//! Not here: what an answer means for a batch ([`super::lane`]).
+//! One task per broker starts the requests in order, so a partition's batches reach its leader in
+//! order. Every batch gets an outcome, and none waits for more than one connection attempt.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,7 +20,7 @@ use crate::cluster::{Cluster, Purpose, cap};
 use crate::connection::{Connection, Reply};
 use crate::error::RequestError;
 
-/// What all requests of a producer say.
+/// The fields that all of a producer's requests share.
 #[derive(Clone, Debug)]
 pub(super) struct Terms {
     pub acks: Acks,
@@ -37,7 +35,7 @@ pub(super) struct Item {
     pub bytes: Bytes,
 }
 
-/// What a broker said about one batch.
+/// One partition of a Produce response.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub code: ErrorCode,
@@ -48,7 +46,7 @@ pub(super) struct Answer {
     pub invalid_records: usize,
 }
 
-/// All that is known about one batch after its request.
+/// The result of sending one batch.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub lane: LaneKey,
@@ -56,7 +54,7 @@ pub(super) struct Outcome {
     pub result: Result<Answer, RequestError>,
 }
 
-/// Requests are done.
+/// The outcomes of one or more requests to a broker.
 #[derive(Debug)]
 pub(super) struct Answered {
     pub node: i32,
@@ -66,7 +64,7 @@ pub(super) struct Answered {
 
 /// Sends jobs to one broker until the sender of jobs is dropped.
 ///
-/// `jobs` is bounded by its owner, which counts what is outstanding.
+/// The sender bounds `jobs` by counting its outstanding requests.
 pub(super) async fn serve(
     cluster: Arc<Cluster>,
     node: i32,
@@ -78,7 +76,8 @@ pub(super) async fn serve(
         let connection = match cluster.connection(node, Purpose::Produce).await {
             Ok(connection) => connection,
             Err(error) => {
-                // What came meanwhile would wait as long for the same, and another broker may lead by now.
+                // The queued jobs would wait as long for the same failure, and their leaders may
+                // have moved meanwhile.
                 let waiting = std::iter::from_fn(|| jobs.try_recv().ok());
                 let all: Vec<Vec<Item>> = std::iter::once(items).chain(waiting).collect();
                 let answered = Answered {
@@ -108,7 +107,7 @@ pub(super) async fn serve(
                 requests: 1,
                 outcomes: take_apart(items, response),
             };
-            // The producer may have ended; its deliveries then say so.
+            // The producer may have ended, in which case its deliveries have failed already.
             answers.send(answered).ok();
         });
     }
@@ -173,7 +172,7 @@ fn take_apart(items: Vec<Item>, response: Result<ProduceResponse, RequestError>)
     let outcome = |item: Item| {
         let result = match &failed {
             Some(error) => Err(error.clone()),
-            // An answer without the partition counts as no answer.
+            // A response that omits the partition counts as a lost response.
             None => answers
                 .remove(&((&*item.lane.topic).into(), item.lane.partition))
                 .ok_or_else(|| RequestError::Closed {
@@ -229,7 +228,7 @@ mod tests {
             login: None,
             dialer: None,
         };
-        // It knows no broker.
+        // The cluster has no known broker.
         let cluster = Cluster::new(vec![], settings, RetryPolicy::default(), false);
         let terms = Terms {
             acks: Acks::All,

@@ -1,6 +1,7 @@
-//! `logctl bench consume`: reads what the topic holds now, from its start.
+//! `logctl bench consume`: reads a topic from its start to its current end.
 //!
-//! Not here: end-to-end latency, which needs a producer that says when it meant to send.
+//! It does not measure end-to-end latency, which needs a producer that records its intended send
+//! times.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

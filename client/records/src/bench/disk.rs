@@ -1,4 +1,4 @@
-//! What the disk takes by itself, beside what a broker made of it.
+//! Measures the raw speed of a disk, for comparison with the broker's results.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +15,7 @@ pub struct Disk {
     shown: String,
 }
 
-/// As fast as possible, each durable before its writer goes on.
+/// The throughput of unthrottled writes, each of which is synced before its writer continues.
 #[derive(Clone, Debug, Serialize)]
 struct Synced {
     write_bytes: usize,
@@ -23,7 +23,7 @@ struct Synced {
     bytes_per_second: f64,
 }
 
-/// At a fixed rate, from when each was due.
+/// The latency of writes at a fixed rate, measured from when each was due.
 #[derive(Clone, Debug, Serialize)]
 struct Paced {
     write_bytes: usize,
@@ -66,7 +66,7 @@ impl Disk {
         }
     }
 
-    /// Lines for people.
+    /// The results as human-readable text.
     pub fn shown(&self) -> String {
         self.shown.clone()
     }

@@ -1,10 +1,11 @@
-//! `logctl bench`: how fast one client produces and consumes, and how long it waits.
+//! `logctl bench`: measures the throughput and latency of one client.
 //!
-//! Promise: every figure comes with the settings it was measured under. With a rate, the schedule does
-//! not wait for answers, and latency counts from the *intended* send time: a broker that stalls is
-//! charged for what should have been sent meanwhile. Without, latency is labelled as not comparable.
+//! Every result includes the settings under which it was measured. With a fixed rate, the schedule
+//! does not wait for acknowledgements, and latency counts from the *intended* send time. A broker
+//! that stalls is therefore charged for the records that should have been sent meanwhile. Without a
+//! rate, latency is labelled as not comparable.
 //!
-//! Not here: comparing brokers, which `logd-bench` does, with a client that is nobody's.
+//! To compare brokers, use `logd-bench`, which has a vendor-neutral client.
 
 mod consume;
 mod disk;
@@ -75,7 +76,7 @@ fn is_local(addr: &str) -> bool {
     host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
 }
 
-/// A bar on stderr while somebody watches.
+/// A progress bar on stderr, which is hidden unless a user is watching.
 fn progress(out: Out, total: Option<u64>) -> ProgressBar {
     let target = match out.is_watched() {
         true => ProgressDrawTarget::stderr(),

@@ -1,11 +1,11 @@
-//! What a benchmark's records hold: the same in every run. Pure.
+//! The values of a benchmark's records, which are the same in every run. Pure.
 
 use bytes::Bytes;
 
 /// Distinct payloads; enough that no compressor's window holds them all.
 const PAYLOADS: u64 = 1024;
 
-/// And no more memory than this for them, but at least a few.
+/// The pool's memory limit. It has at least `PAYLOADS_MIN` payloads even if they exceed it.
 const POOL_BYTES: u64 = 64 << 20;
 const PAYLOADS_MIN: u64 = 16;
 

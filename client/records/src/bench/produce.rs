@@ -1,7 +1,7 @@
 //! `logctl bench produce`.
 //!
-//! The sender follows a schedule; one collector per partition takes the time of every acknowledgement,
-//! since within a partition they come in the order of the records.
+//! The sender follows a schedule. One collector task per partition times the acknowledgements,
+//! which arrive in order within a partition.
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ use super::report::{Latency, Report, histogram, rate};
 /// The library's default batch size, so that batches here are like those of other programs.
 const BATCH_BYTES: usize = 128 << 10;
 
-/// Records of a partition whose acknowledgement is still to be timed.
+/// The maximum number of records per partition that wait for their collector.
 const DELIVERIES_MAX: usize = 64 << 10;
 
 /// The largest record the library takes by default.
@@ -161,8 +161,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     }
 }
 
-/// How long records may still wait to be stored. Whoever ended the measurement wants the report within the time limit
-/// too.
+/// How long to wait for outstanding records. After an interrupt or a failure it is slightly
+/// shorter, so that the report still appears within the time limit.
 fn patience(limit: Duration, ended: &Result<Exit, Failure>) -> Duration {
     match ended {
         Ok(Exit::Done) => limit,
@@ -242,7 +242,7 @@ impl Sender<'_> {
         for payload in payloads.iter().cycle() {
             let intended = self.options.rate.due(begin, self.sent);
             if let Some(due) = intended {
-                // The schedule does not move: what is late is sent at once.
+                // The schedule is fixed, so a record that is late is sent immediately.
                 tokio::time::sleep_until(due).await;
             }
             let intended = intended.unwrap_or_else(Instant::now);
@@ -255,7 +255,7 @@ impl Sender<'_> {
     }
 
     async fn one(&mut self, payload: Bytes, intended: Instant) -> Result<(), Failure> {
-        // As keyless records go: a batch's worth to one partition, then on to the next.
+        // Like the sticky partitioner: one batch's worth to a partition, then on to the next.
         let per_batch = (BATCH_BYTES / payload.len().max(1)).max(1) as u64;
         let turn = (self.sent / per_batch) as usize % self.outlets.len().max(1);
         let (Some(place), Some(outlet)) = (self.topic.partitions.get(turn), self.outlets.get(turn))
@@ -290,7 +290,7 @@ fn collectors(
     Ok((collectors, outlets))
 }
 
-/// What was acknowledged, and when.
+/// The counts and latencies of acknowledged records.
 #[derive(Debug)]
 struct Measured {
     latencies: Histogram<u64>,
@@ -347,7 +347,7 @@ impl Measured {
     }
 }
 
-/// All partitions together; the time ends with the last acknowledgement.
+/// Merges the results of all partitions. The measured time ends with the last acknowledgement.
 async fn gather(
     collectors: Vec<JoinHandle<Measured>>,
     begin: Instant,

@@ -1,4 +1,4 @@
-//! What a benchmark found: settings, rates, percentiles. Pure.
+//! The report of a benchmark: settings, rates and latency percentiles. Pure.
 
 use hdrhistogram::Histogram;
 use logctl_common::failure::{Exit, Failure};
@@ -10,7 +10,7 @@ use super::disk::Disk;
 /// Latencies beyond a minute are counted as a minute.
 const LATENCY_MAX_US: u64 = 60_000_000;
 
-/// Significant digits: no two runs agree on more.
+/// The histogram's significant digits. No two runs agree on more.
 const DIGITS: u8 = 3;
 
 /// An empty histogram of microseconds.
@@ -22,7 +22,7 @@ pub fn histogram() -> Result<Histogram<u64>, Failure> {
 /// Percentiles in microseconds.
 #[derive(Clone, Debug, Serialize)]
 pub struct Latency {
-    /// `intended_send`, `send` or `wait`: from when on.
+    /// The point from which latency is measured: `intended_send`, `send` or `wait`.
     from: &'static str,
     /// Whether it may be compared with another run's.
     comparable: bool,
@@ -48,23 +48,23 @@ impl Latency {
     }
 }
 
-/// One run.
+/// The results of one run.
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// `produce` or `consume`.
     pub bench: &'static str,
     pub topic: String,
     pub partitions: usize,
-    /// Only of produced records: "all" is the only way this client has.
+    /// Only for `produce`, which always uses `all`.
     pub acks: Option<&'static str>,
     pub codec: Option<&'static str>,
     pub record_bytes: Option<u64>,
     pub linger_ms: Option<u64>,
-    /// Records per second asked for; none as fast as possible.
+    /// The requested records per second. `None` means as fast as possible.
     pub target_rate: Option<f64>,
     pub records: u64,
     pub failed: u64,
-    /// Of keys and values, before compression.
+    /// The size of keys and values before compression.
     pub bytes: u64,
     pub seconds: f64,
     pub records_per_second: f64,
@@ -72,7 +72,7 @@ pub struct Report {
     pub latency: Option<Latency>,
     /// Client and brokers share this machine's CPUs.
     pub loopback: bool,
-    /// If that was asked for.
+    /// Present with `--disk`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<Disk>,
 }

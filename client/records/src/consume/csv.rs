@@ -1,8 +1,8 @@
-//! Records as rows of a table that spreadsheets open. Pure.
+//! Formats records as CSV rows for spreadsheets. Pure.
 //!
-//! Promise: a cell that somebody stored is text and never a formula. What begins with one of
-//! [`GUARDED`] has an apostrophe in front; who reads keys, values or headers back takes one
-//! leading apostrophe away. What is absent is an empty cell.
+//! Stored data is never interpreted as a formula: a cell that begins with one of
+//! [`FORMULA_PREFIXES`] gets a leading apostrophe. To read keys, values or headers back, remove one
+//! leading apostrophe. Null is an empty cell.
 
 use std::io;
 
@@ -22,8 +22,8 @@ const COLUMNS: [&str; 7] = [
     "headers",
 ];
 
-/// With these, cells begin that a spreadsheet may compute. The apostrophe is among them so that
-/// taking one away is always right.
+/// A spreadsheet may evaluate a cell that begins with one of these. The apostrophe is included so
+/// that removing one is always correct.
 const GUARDED: &[u8] = b"=+-@\t\r\n'";
 
 /// Appends the names of the columns.

@@ -13,12 +13,12 @@ use logd_schemas::{Decoded, Decoder, Error, Format, Registry, Schema};
 
 use crate::schemas::SchemaOptions;
 
-/// Every record of a topic can fail alike.
+/// Limited, because every record of a topic can fail in the same way.
 const WARNINGS_MAX: u64 = 10;
 
 const NO_PREFIX: &str = "it does not start with a schema registry's prefix";
 
-/// What became of a key or value.
+/// The result of decoding a key or value.
 #[derive(Debug, Default)]
 pub enum Outcome {
     #[default]

@@ -1,4 +1,4 @@
-//! Where reading ends, partition by partition.
+//! The offset at which reading stops in each partition.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,26 +12,27 @@ use super::offset::Begin;
 use super::open_transactions::TransactionWait;
 use super::source::{self, Key, Source};
 
-/// What options say about the end.
+/// The options that determine where reading stops.
 #[derive(Clone, Copy, Debug)]
 pub struct Until {
     pub at: Option<Begin>,
-    /// At the end of now, at the latest.
+    /// Stop no later than at the current end offsets.
     pub end: bool,
     pub counting: Counting,
-    /// How long open transactions that began before an end are waited for.
+    /// How long to wait for open transactions that began before a stop offset.
     pub transaction_timeout: Duration,
 }
 
 #[derive(Debug, Default)]
 pub struct Ends {
-    /// Behind the last record wanted. Complete once `is_known`.
+    /// The offset after the last record to read. Complete once `is_known` is set.
     at: BTreeMap<Key, i64>,
     is_known: bool,
-    /// The partitions end where they do once this time is over. Timestamps need not be in order, so no record before
-    /// that tells that the rest is newer.
+    /// The stop time. Once it has passed, the partitions' end offsets become the stop offsets.
+    /// Timestamps need not be in order, so a newer record does not show that all later ones are
+    /// newer too.
     time: Option<i64>,
-    /// Nothing behind an end may be printed.
+    /// Records at or after a stop offset must not be printed.
     is_exact: bool,
     /// Set if only committed records are read, and all records before the ends have been written.
     wait: Option<TransactionWait>,
@@ -64,7 +65,7 @@ impl Ends {
                 last.get(key).copied().unwrap_or(0),
             );
             let wanted = match until.at {
-                // It may lie ahead: then it is worth waiting for.
+                // The offset may be in the future, in which case the command waits for it.
                 Some(Begin::At(offset)) => {
                     times::check_offset(offset, end).map_err(Failure::usage)?;
                     Some(offset)
@@ -89,7 +90,7 @@ impl Ends {
         Ok(ends)
     }
 
-    /// Whether a silence before the ends means that transactions are open.
+    /// Whether a lack of records before the stop offsets means that transactions are open.
     pub fn await_transactions(&self) -> bool {
         self.wait.is_some()
     }
@@ -106,7 +107,7 @@ impl Ends {
         }
     }
 
-    /// Whether it is time to find out where a time that lay ahead has come to lie.
+    /// Whether a future stop time has now passed, so that the stop offsets can be fetched.
     pub fn are_due(&self, now: i64) -> bool {
         !self.is_known && self.time.is_some_and(|time| time <= now)
     }
@@ -121,8 +122,8 @@ impl Ends {
         self.is_known && source.is_behind(&self.at)
     }
 
-    /// Takes out what lies behind the end. Says whether the partition, of which all of them are,
-    /// has come there.
+    /// Removes the records at or after the stop offset. All `records` must be from one partition,
+    /// which is returned if it has reached that offset.
     pub fn cut(&self, records: &mut Vec<ConsumedRecord>) -> Option<Key> {
         let first = records.first().filter(|_| self.is_exact)?;
         let key = (first.topic.to_string(), first.partition);

@@ -1,7 +1,7 @@
-//! How a record is written: kcat's format language, or a JSON object per line. Pure.
+//! Formats a record with kcat's format language, or as one JSON object per line. Pure.
 //!
-//! Promise: bytes of keys and values come out unchanged, unless a terminal would obey them; in
-//! JSON, where that is not possible, as base64 and marked so.
+//! Keys and values are written unchanged, except that control characters are escaped on a terminal.
+//! In JSON, bytes that are not UTF-8 are written as base64 and marked as such.
 
 use std::io::Write;
 use std::str::FromStr;
@@ -19,7 +19,7 @@ use super::decoding::{Outcome, Outcomes};
 const FIELDS: &str = "%t topic, %p partition, %o offset, %k key, %v or %s value, %h headers, \
                       %T timestamp in milliseconds, %d date and time, %K and %S lengths of key and value, %% a percent sign";
 
-/// A format, taken apart.
+/// A parsed format string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Template(Vec<Piece>);
 
@@ -71,7 +71,7 @@ impl FromStr for Template {
     }
 }
 
-/// What stands behind a backslash.
+/// Parses the escape sequence after a backslash.
 fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
     match chars.next() {
         Some('n') => Ok(b'\n'),
@@ -146,7 +146,7 @@ impl Template {
     }
 }
 
-/// What somebody stored, as it is or as a terminal may show it.
+/// Appends stored bytes, with control characters escaped if the output is a terminal.
 fn stored(bytes: &[u8], is_terminal: bool, to: &mut Vec<u8>) {
     match is_terminal {
         true => terminal::escape(bytes, to),
@@ -154,17 +154,17 @@ fn stored(bytes: &[u8], is_terminal: bool, to: &mut Vec<u8>) {
     }
 }
 
-/// -1 for what is absent, as kcat has it.
+/// The length, or -1 for null, as in kcat.
 fn length(bytes: Option<&[u8]>) -> i64 {
     bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX))
 }
 
 fn number(number: i64, to: &mut Vec<u8>) {
-    // A vector takes everything.
+    // Writing to a vector cannot fail.
     write!(to, "{number}").ok();
 }
 
-/// `a=1,b=2`.
+/// Appends the headers as `a=1,b=2`.
 pub fn headers(record: &ConsumedRecord, is_terminal: bool, to: &mut Vec<u8>) {
     for (at, (name, value)) in record.headers.iter().enumerate() {
         if at > 0 {
@@ -211,7 +211,7 @@ pub fn write_json(
         timestamp: times::utc(record.timestamp),
     };
     serde_json::to_writer(&mut *to, &position)?;
-    // The object goes on.
+    // Remove the closing brace, because more fields follow.
     to.pop();
     let key_encoding = content("key", record.key.as_deref(), &outcomes.key, to)?;
     let value_encoding = content("value", record.value.as_deref(), &outcomes.value, to)?;
@@ -286,7 +286,7 @@ fn content(
     field(name, &text, to).map(|()| encoding)
 }
 
-/// Bytes as a JSON string, and how it is to be read if not as it is.
+/// Converts bytes to a JSON string, and also returns its encoding if they are not UTF-8.
 fn text(bytes: Option<&[u8]>) -> (Option<String>, Option<&'static str>) {
     match bytes.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
         None => (None, None),

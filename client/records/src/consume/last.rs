@@ -10,12 +10,12 @@ use logd_client_tools::inspect::last_records;
 
 type Offsets = BTreeMap<(String, i32), i64>;
 
-/// The records that count.
+/// Which records are read, and how long to wait for them.
 #[derive(Clone, Copy, Debug)]
 pub struct Counting {
-    /// Only those that a `read_committed` consumer gets now.
+    /// Only the records that a `read_committed` consumer would get now.
     pub committed: bool,
-    /// For a partition that cannot be read.
+    /// How long to wait for a partition that cannot be read.
     pub timeout: Duration,
 }
 

@@ -1,4 +1,5 @@
-//! Partitions that nobody leads: whoever reads up to an end reads all others, and learns which are missing.
+//! Handles partitions without a leader. A read that has an end skips them, reads all others, and
+//! reports them afterwards.
 
 use logctl_common::failure::{Exit, Failure};
 use logctl_common::lookup;
@@ -7,10 +8,11 @@ use logd_client_core::{Admin, Client};
 
 use super::source::{self, Key};
 
-/// Most partitions that an error names.
+/// The maximum number of partitions named in an error.
 const NAMED_MAX: usize = 5;
 
-/// Takes out what nobody leads, and returns it, after the client has waited for leaders as long as for any answer.
+/// Removes and returns the partitions without a leader, after the client has waited for leaders up
+/// to its usual timeout.
 ///
 /// # Errors
 /// If nothing is left that could be read.
@@ -43,7 +45,7 @@ async fn leaderless(admin: &Admin, partitions: &[Key]) -> Result<Vec<Key>, Failu
     Ok(found)
 }
 
-/// What is said at the end, if anything was left out.
+/// The command's final result: a failure if any partitions were skipped.
 pub fn not_read(leaderless: &[Key]) -> Result<(), Failure> {
     if leaderless.is_empty() {
         return Ok(());
@@ -53,7 +55,7 @@ pub fn not_read(leaderless: &[Key]) -> Result<(), Failure> {
     Err(Failure::new(Exit::Failed, message).hint("run `logctl cluster health` to find the cause"))
 }
 
-/// The first partitions, and the number of the others.
+/// Formats the first few partitions, and the number of the others.
 pub fn named(partitions: &[Key]) -> String {
     let named = partitions.iter().take(NAMED_MAX);
     let named: Vec<String> = named.map(|(topic, p)| format!("{topic}/{p}")).collect();

@@ -1,4 +1,4 @@
-//! How records are written: by a template, as JSON, or as CSV.
+//! Prints records with a template, as JSON, or as CSV.
 
 use std::io::{self, IsTerminal};
 
@@ -18,7 +18,7 @@ const DECODED_BYTES_MAX: usize = 1 << 20;
 
 pub struct Look<'a> {
     how: How,
-    /// Stored control characters must not reach it.
+    /// Whether stored control characters must be escaped.
     is_terminal: bool,
     decoding: Option<Decoding>,
     /// For JSON that is not decoded.
@@ -42,7 +42,8 @@ enum How {
 }
 
 impl<'a> Look<'a> {
-    /// As the user wants it. `raw` trusts the records also on a terminal.
+    /// Creates the printer for the selected output format. `raw` disables escaping, even on a
+    /// terminal.
     pub(crate) async fn new(
         context: &'a Context,
         template: Template,
@@ -67,7 +68,7 @@ impl<'a> Look<'a> {
         })
     }
 
-    /// Prints what stands before all records.
+    /// Prints the header, if the format has one.
     pub fn begin(&self) -> Result<(), Failure> {
         let How::Csv = self.how else {
             return Ok(());

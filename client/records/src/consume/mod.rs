@@ -1,7 +1,7 @@
-//! `logctl consume`: records to stdout, as they come.
+//! `logctl consume`: prints records to stdout as they arrive.
 //!
-//! Promise: what a member of a group has printed is committed when it ends, and nothing more.
-//! Ctrl-C leaves the group, so that the others need not wait for it. Only `--uncommitted` prints the records of
+//! A group member commits exactly what it has printed when it exits. On Ctrl-C it leaves the group,
+//! so that the other members need not wait for it. Only `--uncommitted` prints the records of
 //! aborted and open transactions.
 
 mod csv;
@@ -139,7 +139,7 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
     let has_end = options.until_end || options.until.is_some();
     let leaderless = match options.group.is_none() && has_end {
         true => led::take_leaderless(&client, &mut partitions).await?,
-        // Who reads on gets the records when somebody leads again.
+        // A read without an end gets these records once the partition has a leader again.
         false => Vec::new(),
     };
     if let Begin::Time(at) = options.offset {
@@ -192,7 +192,7 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
     let arrived = !matches!(end, Err(Failure::ClosedPipe));
     let closed = tokio::select! {
         closed = source.close(arrived && !reading.look.has_unprinted_records) => closed,
-        // Who interrupts twice does not want to wait.
+        // A second interrupt exits without waiting.
         exit = signals.next() => return Ok(exit),
     };
     if arrived {
@@ -216,7 +216,7 @@ pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit,
     Ok(exit)
 }
 
-/// Topics that must be there.
+/// Describes the topics, and fails if one does not exist.
 async fn topics(client: &Client, names: &[String]) -> Result<Vec<TopicInfo>, Failure> {
     let mut topics = Vec::new();
     for name in names {

@@ -1,20 +1,20 @@
-//! Where to begin: `start`, `end`, `N`, `-N` or a time.
+//! A position in a partition: `start`, `end`, `N`, `-N` or a time.
 
 use std::str::FromStr;
 
 use logd_client_core::{OffsetAt, StartAt};
 use logd_client_tools::inspect::times;
 
-/// A beginning as somebody writes it.
+/// A start or stop position, as the user specifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Begin {
     Start,
     End,
     /// This offset.
     At(i64),
-    /// So many records before the end.
+    /// This many records before the end.
     Last(i64),
-    /// The first record that is not older, in milliseconds since 1970.
+    /// The first record at or after this time, in milliseconds since 1970.
     Time(i64),
 }
 
@@ -46,7 +46,8 @@ impl FromStr for Begin {
 }
 
 impl Begin {
-    /// As a group may be told, which begins in all its partitions alike.
+    /// The position for a consumer group, which needs one that applies to all partitions. `None`
+    /// for an offset or a count.
     pub fn of_group(self) -> Option<OffsetAt> {
         match self {
             Begin::Start => Some(OffsetAt::Start),
@@ -63,16 +64,16 @@ impl Begin {
         }
     }
 
-    /// Whether a partition that holds `start..end` has it.
+    /// Whether this position exists in a partition that holds `start..end`.
     pub fn is_within(self, start: i64, end: i64) -> bool {
         self.within(start, end, None).is_ok()
     }
 
-    /// In a partition that holds `start..end`, where `found` is the offset that was looked up for a time or a number
-    /// of records.
+    /// Resolves the position in a partition that holds `start..end`. `found` is the offset that was
+    /// looked up for a time or a number of records.
     ///
     /// # Errors
-    /// When an offset lies outside of it: what is not there should not be skipped unnoticed.
+    /// If an offset is outside of the log, so that missing records are not skipped unnoticed.
     pub fn within(self, start: i64, end: i64, found: Option<i64>) -> Result<StartAt, String> {
         let offset = match self {
             Begin::Start => start,

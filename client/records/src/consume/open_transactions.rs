@@ -1,7 +1,8 @@
-//! Ends a read of committed records that only open transactions keep from reaching its end offsets.
+//! Ends a `read_committed` read that cannot reach its end offsets only because transactions are
+//! open.
 //!
-//! Promise: such a read fails, after it has printed all records before those transactions. The time decides only when
-//! to ask; the last stable offsets decide whether the read is blocked.
+//! Such a read fails after it has printed all records before those transactions. The timeout only
+//! determines when to check. The last stable offsets determine whether the read is blocked.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,7 +16,8 @@ use super::source::{Key, Source};
 /// A little more than the default of `transaction.max.timeout.ms`, after which a broker aborts any transaction.
 pub const LONGEST_WAIT: Duration = Duration::from_secs(16 * 60);
 
-/// How often the brokers are asked once the time is up, while other partitions are still read.
+/// How often the last stable offsets are checked after the timeout, while other partitions are
+/// still being read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]

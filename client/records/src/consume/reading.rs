@@ -1,4 +1,5 @@
-//! Prints records until there is a reason to end, and says what it waits for.
+//! The consume loop. It prints records until a stop condition is met, and explains what it waits
+//! for.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,16 +13,16 @@ use super::look::Look;
 use super::source::{Key, Source};
 use super::time_range::TimeRange;
 
-/// Records written at a time. A signal is looked at in between.
+/// The maximum number of records printed at a time. Signals are handled between batches.
 const BATCH_RECORDS: usize = 10_000;
 
-/// Silence that needs no explanation, in looks at the source.
+/// The number of empty polls before a wait is explained.
 const LOOKS_SILENT: u32 = 5;
 
 const IDLE: &str = "no records yet; waiting for some, Ctrl-C ends";
 const OPEN: &str = "waiting for the end of open transactions, which `logctl txn list` names";
 
-/// As long, for a group that comes together.
+/// How long joining a group may take before the wait is explained.
 const JOIN_SILENT: Duration = Duration::from_secs(1);
 
 pub struct Reading<'a> {
@@ -50,12 +51,12 @@ impl<'a> Reading<'a> {
         self.watcher = Some(PartitionWatcher::start(self.client.admin(), known));
     }
 
-    /// What stands before all records.
+    /// Prints the header, if the format has one.
     pub fn begin(&self) -> Result<(), Failure> {
         self.look.begin()
     }
 
-    /// Ends after `count` records, or at `until` in each of the partitions.
+    /// Prints records until `count` are printed, or every partition has reached `until`.
     pub async fn all(
         &mut self,
         source: &mut Source,
@@ -74,7 +75,8 @@ impl<'a> Reading<'a> {
             if left == 0 {
                 return Ok(Exit::Done);
             }
-            // Before partitions are assigned, nothing left to read does not mean that all is read.
+            // Join first, because a member without an assignment would appear to have read
+            // everything.
             self.join(source).await?;
             if let Some(watcher) = &mut self.watcher
                 && !ends.are_known()
@@ -123,7 +125,8 @@ impl<'a> Reading<'a> {
         Ok(join.await?)
     }
 
-    /// Nothing came for a while. `is_held_up`: what is still to come belongs to open transactions.
+    /// Explains a wait after an empty poll. `is_held_up` means that the remaining records belong to
+    /// open transactions.
     fn wait(&mut self, source: &Source, is_held_up: bool) {
         let trouble = source.trouble().map(ToString::to_string);
         let reason = match is_held_up {
@@ -136,7 +139,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// What was said about a silence. Pure.
+/// Tracks which notes were printed during the current idle period. Pure.
 #[derive(Debug, Default)]
 struct Silence {
     looks: u32,
@@ -145,7 +148,7 @@ struct Silence {
 }
 
 impl Silence {
-    /// What to say after one more look, if anything.
+    /// Counts an empty poll, and returns the note to print, if any.
     fn goes_on(&mut self, trouble: Option<String>, reason: Option<&str>) -> Option<String> {
         self.looks = self.looks.saturating_add(1);
         if self.looks < LOOKS_SILENT {

@@ -1,4 +1,5 @@
-//! Finds the schemas of the records that a dump has as bytes, so that a restore can tell whether their IDs mean the same.
+//! Computes the schema hashes of records that a dump stores as bytes, so that a restore can check
+//! that their schema IDs still mean the same schemas.
 //!
 //! A dump does not depend on the registry: a record whose schema cannot be read has no hash.
 
@@ -18,7 +19,8 @@ const UNKNOWN_IDS_MAX: usize = 100;
 
 pub struct SchemaHashes<'a> {
     context: &'a Context,
-    /// The brokers' own, found for the first prefix. The inner value is `None` if there is none, or it has failed.
+    /// The brokers' own registry, discovered for the first record with a prefix. The inner value is
+    /// `None` if there is none, or it has failed.
     registry: Option<Option<Registry>>,
     subjects: BTreeMap<(Arc<str>, Part), SubjectIds>,
 }

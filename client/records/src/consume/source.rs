@@ -1,7 +1,7 @@
-//! Where records come from: partitions of one's own choice, or a share in a group.
+//! The source of records: manually assigned partitions, or membership in a consumer group.
 //!
-//! Promise: at most as many records as asked for count as read, so that a group goes on exactly
-//! after what was printed.
+//! No more records count as consumed than were requested, so that a group resumes exactly after the
+//! last one printed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,7 +61,7 @@ impl Source {
         Ok(Source::Member(member.build().await?))
     }
 
-    /// Each partition from an offset on.
+    /// Reads each partition from the given offset.
     pub fn at(client: &Client, offsets: &BTreeMap<Key, i64>, counting: Counting) -> Source {
         let mut consumer = consumer(client, counting);
         for ((topic, partition), offset) in offsets {
@@ -77,7 +77,7 @@ impl Source {
         }
     }
 
-    /// Reads a partition no further. A group decides for itself what its members read.
+    /// Stops reading a partition. Does nothing in a group, which controls its own assignment.
     pub fn leave_out(&mut self, key: &Key) {
         if let Source::Alone(consumer) = self {
             consumer.unassign(&key.0, key.1);
@@ -92,7 +92,7 @@ impl Source {
         }
     }
 
-    /// Becomes a member, which takes as long as the group takes to come together.
+    /// Joins the group and waits for the rebalance to finish.
     pub async fn join(&mut self) -> Result<(), ConsumeError> {
         match self {
             Source::Alone(_) => Ok(()),
@@ -100,7 +100,7 @@ impl Source {
         }
     }
 
-    /// At most `limit` records; none when nothing came for a while.
+    /// Returns at most `limit` records, or none if nothing arrives for a while.
     ///
     /// # Cancel safety
     /// Safe, as the consumers are.
@@ -115,12 +115,12 @@ impl Source {
         next.await.unwrap_or_else(|_| Ok(Vec::new()))
     }
 
-    /// Whether everything below `ends` is read in the partitions that are ours.
+    /// Whether all assigned partitions have been read up to `ends`.
     pub fn is_behind(&self, ends: &BTreeMap<Key, i64>) -> bool {
         self.unfinished(ends).next().is_none()
     }
 
-    /// Our partitions that are not read up to `ends`, each with its position.
+    /// The assigned partitions that are not read up to `ends`, each with its position.
     pub fn unfinished(
         &self,
         ends: &BTreeMap<Key, i64>,
@@ -162,7 +162,7 @@ fn consumer(client: &Client, counting: Counting) -> Consumer {
     }
 }
 
-/// Partitions of one's own choice; all records, or the committed ones only.
+/// Creates a source that reads the given partitions without a group.
 async fn alone(
     client: &Client,
     wanted: &[Key],
@@ -217,7 +217,7 @@ pub fn wanted(topics: &[TopicInfo], chosen: &[i32]) -> Result<Vec<Key>, Failure>
     Ok(wanted)
 }
 
-/// Where partitions begin and end now.
+/// Fetches the current start and end offsets of the partitions.
 pub async fn bounds(
     client: &Client,
     wanted: &[Key],

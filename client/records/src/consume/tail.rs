@@ -1,6 +1,7 @@
-//! `logctl tail`: the last records of a topic, and what comes then.
+//! `logctl tail`: prints the latest records of a topic, and then follows it.
 //!
-//! Promise: the last of all partitions together, by time; records of one partition stay in order.
+//! The latest records are selected across all partitions by timestamp. The records of one partition
+//! stay in order.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ use super::source::{self, Key, Source};
 use super::topics;
 use crate::schemas::SchemaOptions;
 
-/// Records asked for at a time.
+/// The number of records requested at a time.
 const BATCH_RECORDS: usize = 10_000;
 
 #[derive(Debug, Args)]
@@ -66,7 +67,8 @@ pub struct Options {
     schemas: SchemaOptions,
 }
 
-/// Who knows `tail -f` writes `logctl tail -f TOPIC`.
+/// Parses `--format`. Users of `tail -f` tend to write `logctl tail -f TOPIC`, so that gets its own
+/// message.
 fn format(text: &str) -> Result<Template, String> {
     let template = text.parse::<Template>();
     template.map_err(|why| match text.contains('%') {
@@ -164,11 +166,11 @@ async fn read_last(
     Ok(())
 }
 
-/// Holds no more records than are wanted.
+/// Keeps only the newest `count` records.
 struct Newest {
     count: usize,
-    /// By the latest time that their partition had come to: a clock that was wrong must not change
-    /// their order.
+    /// Ordered by the highest timestamp so far in the record's partition, so that a wrong clock
+    /// cannot reorder a partition's records.
     records: BTreeMap<(i64, Key, i64), ConsumedRecord>,
     times: BTreeMap<Key, i64>,
 }

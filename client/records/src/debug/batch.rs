@@ -1,19 +1,19 @@
-//! What an entry's payload has to be: one record batch that says the same as its row.
+//! Checks that an entry's payload is exactly one record batch that agrees with its index entry.
 //!
-//! Not here: the checksum that storage has of it, which was right before a payload comes here.
+//! The storage layer has already verified its own checksum of the payload.
 
 use bytes::Bytes;
 use logd_proto::record_batch::{BatchHeader, RecordStream, verify_checksum};
 use logd_storage::{LogKey, Row};
 
-/// The cluster's own log holds commands and not batches.
+/// The metadata log holds commands instead of batches.
 const METADATA_TOPIC: [u8; 16] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 
 pub(super) fn holds_batches(key: LogKey) -> bool {
     key.topic != METADATA_TOPIC
 }
 
-/// What is wrong with the batch, if anything is.
+/// Returns the problem with the batch, if any.
 pub(super) fn complaint(row: &Row, bytes: &Bytes) -> Option<String> {
     check(row, bytes).err()
 }
@@ -37,7 +37,7 @@ fn check(row: &Row, bytes: &Bytes) -> Result<(), String> {
             row.end_offset()
         ));
     }
-    // A batch that compaction has emptied remembers a time that none of its records has any more.
+    // A batch that compaction has emptied keeps the timestamp of a record that it no longer has.
     let newest = if header.record_count == 0 {
         -1
     } else {
@@ -57,7 +57,7 @@ fn check_records(header: &BatchHeader, bytes: &Bytes) -> Result<(), String> {
     let (mut next, mut count) = (header.base_offset, 0);
     while let Some(record) = records.next(|_, _| {}) {
         let record = record.map_err(|e| format!("record at offset {next}: {e}"))?;
-        // Compaction takes records away: what is left does not follow without gaps.
+        // Compaction removes records, so offsets may have gaps.
         if record.offset < next || record.offset >= header.next_offset() {
             return Err(format!("record {} follows offset {next}", record.offset));
         }

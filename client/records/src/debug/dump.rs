@@ -1,6 +1,7 @@
-//! `logctl debug dump`: what is in the files, in the order in which recovery would read them.
+//! `logctl debug dump`: prints the contents of the files in the order in which recovery would read
+//! them.
 //!
-//! Promise: damage is shown where it is met, and the rest after it.
+//! Damage is reported where it is found, and the dump continues after it.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,7 +21,8 @@ use super::{DumpOptions, Verdict, batch, disk, open};
 /// Longer keys and values are cut in a table.
 const SHOWN_BYTES: usize = 64;
 
-/// A line of named values, most of them optional: the sections of a dump differ in little else.
+/// Defines one kind of output line. The sections of a dump differ in little but their fields and
+/// columns.
 macro_rules! line {
     ($name:ident, $kind:literal, $($field:ident: $type:ty => $header:literal $width:literal,)*) => {
         #[derive(Serialize)]
@@ -190,7 +192,7 @@ impl Dump<'_, '_> {
         self.options.log.is_none_or(|only| only == key)
     }
 
-    /// Shows a finding instead of what could not be read.
+    /// Returns the value, or prints the finding and marks the dump as damaged.
     fn found<T>(&mut self, result: Result<T, Finding>) -> io::Result<Option<T>> {
         match result {
             Ok(value) => Ok(Some(value)),
@@ -372,7 +374,7 @@ impl Dump<'_, '_> {
     }
 }
 
-/// Keeps enough of a key or value for what is shown: no character takes more than four bytes.
+/// Appends as much of a key or value as can be shown. No character takes more than four bytes.
 fn begin(kept: &mut Vec<u8>, piece: &[u8]) {
     let room = (4 * SHOWN_BYTES + 4).saturating_sub(kept.len());
     kept.extend_from_slice(piece.get(..room).unwrap_or(piece));

@@ -1,16 +1,16 @@
-//! Lines as they come, in columns or as JSON, one object per line.
+//! Streams output lines, as table columns or as one JSON object per line.
 //!
-//! Promise: nothing is collected, however much there is; no byte of a record can control the terminal.
+//! Memory use does not grow with the output, and no byte of a record can control the terminal.
 
 use std::io::{self, BufWriter, Write};
 
 use logctl_common::output::Format;
 use serde::Serialize;
 
-/// One sort of line.
+/// One kind of output line.
 pub(super) trait Line: Serialize {
     const KIND: &'static str;
-    /// Headers and the widths that most cells keep to; `>` in front puts a column on the right.
+    /// The headers and their minimum widths. A leading `>` aligns a column to the right.
     const COLUMNS: &'static [(&'static str, usize)];
     fn cells(&self) -> Vec<String>;
 }
@@ -79,7 +79,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// What would move the cursor is written out; nothing is a dash.
+/// Escapes control characters, and shows an empty cell as a dash.
 fn plain(text: &str) -> String {
     let escaped = |c: char| match c.is_control() {
         true => c.escape_default().to_string(),

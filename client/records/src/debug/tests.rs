@@ -38,7 +38,7 @@ fn append(disk: &Disk, payload: impl Fn(i64) -> Bytes) {
     log.append(vec![entry], Box::new(|_| {})).unwrap();
 }
 
-/// Two batches in a segment, one in the write-ahead log alone.
+/// Creates a disk with two batches in a segment, and one only in the write-ahead log.
 fn made(dir: &Path) -> Disk {
     let options = DiskOptions {
         pump: Pump::Manual,
@@ -55,8 +55,8 @@ fn made(dir: &Path) -> Disk {
     disk
 }
 
-/// Waits until nobody has the closed disk's lock: a child that another test is just starting holds a copy of it until it
-/// runs its own program.
+/// Waits until the closed disk's lock is free. A child process that another test is just starting
+/// holds a copy of it until its `exec`.
 fn wait_for_lock(dir: &Path) {
     let begun = std::time::Instant::now();
     while super::disk().is_locked(&dir.join("LOCK")).unwrap() {

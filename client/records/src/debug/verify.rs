@@ -1,4 +1,5 @@
-//! `logctl debug verify`: every finding as it is made, and what was looked at.
+//! `logctl debug verify`: prints each finding as it is made, and then a summary of what was
+//! checked.
 
 use std::io;
 

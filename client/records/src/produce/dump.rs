@@ -1,6 +1,6 @@
 //! Refuses the lines of a dump whose topic, timestamp or partition the target topic would not honor. Pure.
 //!
-//! Not here: schema IDs ([`super::subjects`]).
+//! Schema IDs are checked in [`super::subjects`].
 
 use clap::ValueEnum;
 use logctl_common::failure::{Exit, Failure};
@@ -62,7 +62,7 @@ pub(super) struct DumpCheck<'a> {
 }
 
 impl<'a> DumpCheck<'a> {
-    /// `is_placed` if an option says where keys go.
+    /// `is_placed` is true if an option selects the partitioning.
     pub fn new(
         target: &'a TopicInfo,
         settings: &[TopicSetting],

@@ -93,7 +93,7 @@ impl EncodingOptions {
 pub(super) struct Encoders {
     pub key: Option<Encoder>,
     pub value: Option<Encoder>,
-    /// That of `--schema-registry`.
+    /// The registry of `--schema-registry`.
     pub registry: Option<Registry>,
     pub avro_json: Option<AvroJson>,
 }
@@ -183,7 +183,8 @@ impl Encoders {
         }
     }
 
-    /// Whether a line can turn out to be in Avro's standard encoding, although other lines have fitted.
+    /// Whether a line can turn out to be in Avro's standard encoding, although earlier lines were
+    /// accepted.
     pub fn may_need_avro_json(&self) -> bool {
         let mut encoders = self.key.iter().chain(&self.value);
         self.avro_json.is_none() && encoders.any(Encoder::has_avro_bytes)
@@ -251,7 +252,7 @@ impl PartOptions<'_> {
     }
 }
 
-/// Null stays null. The error continues "the key" or "the value".
+/// Null stays null. The error message is written to follow "the key" or "the value".
 pub(super) fn encode(
     encoder: Option<&Encoder>,
     json: Option<Bytes>,

@@ -175,7 +175,7 @@ fn timestamp_ms(ms: Option<i64>, timestamp: Option<Value>) -> Result<Option<i64>
 }
 
 impl Content {
-    /// The error continues "the key" or "the value".
+    /// The error message is written to follow "the key" or "the value".
     fn bytes(
         self,
         part: Part,

@@ -38,7 +38,8 @@ impl<'a> KeyVersionCheck<'a> {
         }
     }
 
-    /// Returns a warning that continues the record's origin, or the reason to refuse the record.
+    /// Returns a warning, which is printed after the record's origin, or the reason to refuse the
+    /// record.
     pub async fn run(&mut self, record: &Record) -> Result<Option<&'static str>, String> {
         let is_tombstone = record.value_bytes().is_none();
         let key = record

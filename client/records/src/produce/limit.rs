@@ -1,26 +1,27 @@
-//! The largest record, and whose limit it is.
+//! The maximum record size, from the topic's configuration or from `--max-record-size`.
 
 use logd_client_core::TopicSetting;
 
-/// Kafka's default for a topic's `max.message.bytes`, for brokers that do not say.
+/// Kafka's default for a topic's `max.message.bytes`, used if the broker does not report it.
 const MESSAGE_BYTES_DEFAULT: usize = 1_048_588;
 
 /// The header of a batch.
 const HEADER_BYTES: usize = 61;
 
-/// What surrounds a single record in its batch, at most: lengths and differences.
+/// The maximum overhead of a single record in its batch: its lengths and deltas.
 const AROUND_BYTES: usize = 16;
 
-/// What a broker's client adds for safety to a record's own bytes.
+/// The safety margin that the client library adds to a record's own size.
 const RESERVED_BYTES: usize = 40;
 
-/// Full batches are no larger, since they would be refused whole.
+/// The upper limit for the batch size. The topic's limit lowers it, because a larger batch would be
+/// rejected as a whole.
 const BATCH_BYTES: usize = 128 << 10;
 
 #[derive(Debug)]
 pub(super) struct Limit {
     topic: String,
-    /// The topic's own, for a whole batch.
+    /// The topic's `max.message.bytes`, which applies to a whole batch.
     message_bytes: usize,
     chosen: Option<usize>,
 }
@@ -38,7 +39,7 @@ impl Limit {
         }
     }
 
-    /// Of a record's key, value and headers together.
+    /// The limit for a record's key, value and headers together.
     pub(super) fn record_bytes(&self) -> usize {
         let own = self
             .message_bytes
@@ -46,7 +47,7 @@ impl Limit {
         self.chosen.unwrap_or(own)
     }
 
-    /// As the library counts, which reserves a little more than a record takes.
+    /// The limit as the client library counts it, which includes its safety margin.
     pub(super) fn reserved_bytes(&self) -> usize {
         self.record_bytes().saturating_add(RESERVED_BYTES)
     }
@@ -55,7 +56,7 @@ impl Limit {
         self.message_bytes.min(BATCH_BYTES)
     }
 
-    /// What to say about a record of so many bytes.
+    /// The error message for a record of `bytes` bytes that exceeds the limit.
     pub(super) fn refusal(&self, bytes: usize) -> String {
         let (topic, limit) = (&self.topic, self.message_bytes);
         match self.chosen {

@@ -1,14 +1,14 @@
-//! `logctl produce`: a record per line, per file, or one that deletes a key.
+//! `logctl produce`: produces one record per line or per file, or one tombstone.
 //!
-//! Promise: a record counts as stored when the broker has said so; whatever was not is named with
-//! its line or file, and makes the exit code 1. Ctrl-C stops reading and waits for what is on its
-//! way, as long as brokers acknowledge records.
+//! A record counts as stored when the broker has acknowledged it. Records that were not stored are
+//! reported with their line or file, and make the exit code 1. Ctrl-C stops reading and waits for
+//! the records in flight, as long as brokers keep acknowledging them.
 //!
-//! A problem that concerns the input as a whole ends the command. A file that can have one in a later line is read
-//! twice, so that nothing of it is stored then.
+//! A problem that concerns the input as a whole ends the command. A file that could have such a
+//! problem in a later line is read twice, so that nothing is stored in that case.
 //!
-//! Not here: how lines are cut (`lines`) and text is read (`text`); creating the
-//! topic, since a misspelt name should be an error.
+//! The topic is never created, because a misspelt name should be an error. The `lines` module
+//! splits the input into lines.
 
 mod dump;
 mod encoding;
@@ -58,8 +58,8 @@ use crate::csv_quotes::CsvQuotes;
 use crate::lines::{self, Line, Reading, Source, Unfit};
 use crate::text;
 
-/// Records whose fate is still to be looked at. The producer's own buffer bounds what is on its
-/// way.
+/// The maximum number of deliveries that wait for the collector. The producer's own buffer limits
+/// the records in flight.
 const DELIVERIES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Args)]
@@ -465,7 +465,8 @@ impl Feed<'_> {
         }
     }
 
-    /// A line that cannot be a record does not stop the others; a topic that is gone does.
+    /// Produces one line. An invalid line is counted and skipped, but an error such as a deleted
+    /// topic ends the command.
     async fn line(&mut self, line: Line, is_csv: bool) -> Result<(), Failure> {
         let origin = Origin::Line(line.number);
         let text = match line.text {
@@ -617,7 +618,7 @@ impl Feed<'_> {
             let origin = Origin::File(path.display().to_string().into());
             let (path, out, bytes_max) = (path.clone(), self.out, self.reading.bytes_max);
             let (exact, encoding) = (self.options.exact, self.options.encoding);
-            // A pipe may be silent for ever, which must not keep Ctrl-C from working.
+            // A pipe may block forever, which must not keep Ctrl-C from working.
             let read = source::spawn(move || source::whole(&path, bytes_max, exact, encoding, out));
             match read.await? {
                 Ok(all) => {
@@ -633,7 +634,8 @@ impl Feed<'_> {
         Ok(())
     }
 
-    /// For a record that has only what [`addressed`] gives it.
+    /// The record must have only the fields that [`build_record`] sets, because encoding rebuilds
+    /// it.
     async fn encode_and_send(&mut self, origin: Origin, record: Record) -> Result<(), Failure> {
         if self.encoders.is_empty() {
             return self.send(origin, record).await;

@@ -1,4 +1,4 @@
-//! What came of the records: stored, refused, or never acknowledged.
+//! Collects the outcome of each record: stored, rejected, or never acknowledged.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,10 +12,10 @@ use logd_client_core::{Delivery, Producer};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 
-/// Records that are named when they were not stored; the others are counted.
+/// The number of failed records that are named. The others are only counted.
 const REASONS_MAX: usize = 5;
 
-/// After so long without an acknowledgement somebody may wonder.
+/// How long to wait for an acknowledgement before printing a note.
 const SILENCE: Duration = Duration::from_secs(3);
 
 /// Where a record comes from.
@@ -42,7 +42,7 @@ pub(super) fn stop_at(origin: &Origin, why: &str) -> Failure {
     Failure::new(Exit::Failed, format!("stopped at {origin}: {why}"))
 }
 
-/// Records that never got as far as the producer.
+/// Records that were rejected before they reached the producer.
 #[derive(Debug, Default)]
 pub(super) struct Refused {
     count: u64,
@@ -60,11 +60,12 @@ impl Refused {
 
 #[derive(Debug, Default)]
 pub(super) struct Stored {
-    /// By partition: how many, the first offset, the last one.
+    /// The record count, first offset and last offset of each partition.
     partitions: BTreeMap<i32, (u64, Option<i64>, Option<i64>)>,
     failed: u64,
     reasons: Vec<String>,
-    /// Nobody acknowledged in time, as opposed to a refusal.
+    /// Some record failed because no broker acknowledged it in time, rather than because one
+    /// rejected it.
     silent: bool,
 }
 
@@ -79,8 +80,9 @@ impl Stored {
     }
 }
 
-/// Awaits every record's fate. Says if that takes long, and why; records are given up after
-/// `patience`, or soon if nobody acknowledges any after the command was `interrupted`.
+/// Awaits every delivery, and prints a note with the cause if one takes long. The producer gives up
+/// on a record after `delivery_timeout`. Once the command is `interrupted`, this gives up soon
+/// after acknowledgements stop.
 pub(super) async fn collect(
     producer: Producer,
     mut deliveries: mpsc::Receiver<(Origin, Delivery)>,
@@ -96,7 +98,7 @@ pub(super) async fn collect(
             Ok(settled) => settled,
             Err(_) => {
                 let report = async {
-                    // Once, and again when the first error is known.
+                    // Print the note once, and again when the first error is known.
                     while reported != Some(true) {
                         let error = producer.last_retry_error();
                         if reported.replace(error.is_some()) != Some(error.is_some()) {
@@ -115,7 +117,7 @@ pub(super) async fn collect(
                     settled = delivery => settled,
                     never = report => never,
                     () = is_over(&mut interrupted, silence) => {
-                        // The others had as much time.
+                        // The remaining records have waited just as long.
                         silence = Duration::ZERO;
                         Err(DeliveryError::Closed)
                     }
@@ -146,7 +148,7 @@ pub(super) async fn collect(
     stored
 }
 
-/// Resolves so long after somebody has wanted the command to end.
+/// Resolves once `after` has passed since the command was interrupted.
 async fn is_over(interrupted: &mut watch::Receiver<bool>, after: Duration) {
     if interrupted
         .wait_for(|interrupted| *interrupted)
@@ -175,7 +177,7 @@ struct Partition {
 }
 
 impl Shown for Summary {
-    /// There is no data to show: what happened is a remark, which goes to stderr.
+    /// Empty, because the summary goes to stderr.
     fn table(&self) -> String {
         String::new()
     }

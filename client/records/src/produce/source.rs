@@ -1,4 +1,4 @@
-//! What is to be stored: lines of stdin or of a file, whole files, or one deletion.
+//! The input of `produce`: lines of stdin or of a file, whole files, or one tombstone.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -24,7 +24,7 @@ pub(super) enum Input {
     Tombstone,
 }
 
-/// Opens what there is to open.
+/// Opens the input that the options select.
 pub(super) fn input(out: Out, options: &Options) -> Result<Input, Failure> {
     match (options.tombstone, options.whole.is_empty()) {
         (true, _) => Ok(Input::Tombstone),
@@ -53,7 +53,7 @@ fn lines(out: Out, options: &Options) -> Result<Source, Failure> {
     }
 }
 
-/// Stdin as the file that a shell has put there, if it has.
+/// Stdin, as a regular file if the shell has redirected it from one.
 #[cfg(unix)]
 fn stdin() -> Source {
     use std::os::fd::AsFd;
@@ -82,7 +82,7 @@ fn open(path: &Path) -> Result<File, Failure> {
     Ok(file)
 }
 
-/// Whether all files can be read, before the first is stored.
+/// Checks that all files can be opened, before the first is stored.
 pub(super) fn check(files: &[PathBuf]) -> Result<(), Failure> {
     for path in files {
         if path.as_os_str() != STDIN {
@@ -102,7 +102,7 @@ pub(super) async fn spawn<T: Send + 'static>(
     read.unwrap_or_else(|_| Err(Failure::new(Exit::Failed, "reading a file ended early")))
 }
 
-/// A whole file, or how large it is if that is too large.
+/// Reads a whole file. The inner error is its size, if that exceeds `bytes_max`.
 pub(super) fn whole(
     path: &Path,
     bytes_max: usize,

@@ -44,7 +44,7 @@ pub(super) struct SubjectCheck<'a> {
     /// The hash with which each ID has passed.
     verified: BTreeMap<(Part, u32), String>,
     without_hash: BTreeSet<(Part, u32)>,
-    /// The registry has not answered a question that a record can do without.
+    /// An optional request to the registry has failed, so no more are sent.
     has_failed: bool,
 }
 
@@ -109,7 +109,8 @@ impl<'a> SubjectCheck<'a> {
         Ok(())
     }
 
-    /// Fails if a prefix that the line brings along names another schema in this registry than in the source's.
+    /// Fails if a schema ID that is already in the line's bytes names another schema in this
+    /// registry than in the source's.
     pub async fn check_ids(&mut self, line: &DumpLine, origin: &Origin) -> Result<(), Failure> {
         if self.options.accept_other_schemas {
             return Ok(());
@@ -164,7 +165,8 @@ impl<'a> SubjectCheck<'a> {
         }
     }
 
-    /// Without a hash, a schema is another one if it belongs only to other topics, or cannot decode the bytes.
+    /// Without a hash, a schema is taken to be a different one if it belongs only to other topics,
+    /// or cannot decode the bytes.
     async fn judge_by_use(
         &mut self,
         part: Part,

@@ -1,4 +1,4 @@
-//! What may surprise people about text that is stored as it is. Pure.
+//! Warnings about input text that is stored unchanged but may not be what the user intended. Pure.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,12 @@ const OPEN: &str =
 const UNPAIRED: &str = "has an unpaired quotation mark inside a field, which is read as text";
 const QUOTED_KEY: &str = "has a quoted key; use --csv to apply CSV quoting rules to keys";
 
-/// The first record for each surprise.
+/// The first record that caused each warning.
 #[derive(Debug, Default)]
 pub(super) struct Surprises(BTreeMap<&'static str, Origin>);
 
 impl Surprises {
-    /// A line. Only in CSV do quotation marks mean anything.
+    /// Checks one line. Quotation marks matter only in CSV.
     pub(super) fn look_at_line(&mut self, line: &[u8], origin: &Origin, is_csv: bool) {
         let what = match line.strip_suffix(b"\r") {
             _ if !is_text(line) => return,
@@ -33,14 +33,14 @@ impl Surprises {
         self.add(what, origin);
     }
 
-    /// A whole file, in which line ends are as they should be.
+    /// Checks a whole file, whose line endings need no warning.
     pub(super) fn look_at_file(&mut self, file: &[u8], origin: &Origin) {
         if std::str::from_utf8(file).is_err() && is_text(file) {
             self.add(FOREIGN, origin);
         }
     }
 
-    /// A line of a `.csv` file that is split with `-K` but without `--csv`.
+    /// Checks a line of a `.csv` file that is split with `-K` but without `--csv`.
     pub(super) fn look_at_unparsed_key(&mut self, line: &[u8], origin: &Origin) {
         if line.starts_with(b"\"") {
             self.add(QUOTED_KEY, origin);
@@ -64,7 +64,7 @@ impl Surprises {
     }
 }
 
-/// Data has control characters that text does not have.
+/// Binary data is recognized by control characters that text does not have.
 fn is_text(bytes: &[u8]) -> bool {
     !bytes
         .iter()

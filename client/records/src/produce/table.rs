@@ -34,7 +34,7 @@ pub(super) struct RowClassifier {
     before_first_row: bool,
     /// If the first line is an empty row, whether it has several columns.
     empty_first_line: Option<bool>,
-    /// Whether all rows so far have; `None` before the first.
+    /// Whether all rows so far have several columns. `None` before the first row.
     has_several_columns: Option<bool>,
 }
 

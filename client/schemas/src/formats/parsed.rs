@@ -138,7 +138,8 @@ fn parse(schema: &Schema) -> Result<ParsedSchema, String> {
             (Model::JsonSchema(model), texts)
         }
     };
-    // Either may be stored, and must then be readable.
+    // Either text may be stored, and must then still be within the size limit when it is parsed
+    // again.
     check_size(&text)?;
     check_size(&normalized)?;
     Ok(ParsedSchema {

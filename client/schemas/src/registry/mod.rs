@@ -31,7 +31,7 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Whether a subject exists, and when it is looked up again unless it does.
+/// Whether a subject exists, and when that result expires. A positive result never expires.
 type Existence = (Result<bool, Error>, Instant);
 
 /// An ID, and the subject of the keys or values that have it.
@@ -49,7 +49,8 @@ pub struct Registry {
     shared: Option<SharedDecoders>,
     timeout: Duration,
     decoders: Decoders,
-    /// Apart from the decoders, so that binary data that only looks like a prefix evicts none of them.
+    /// Separate from the decoders, so that binary data that only looks like a prefix evicts none of
+    /// them.
     failures: Mutex<Cache<SchemaKey, (Error, Instant)>>,
     subjects: Mutex<Cache<String, Existence>>,
     /// The schemas that others refer to. Locked during a fetch, so that concurrent callers share its result.
@@ -82,12 +83,12 @@ impl Registry {
         }
     }
 
-    /// Has no credentials.
+    /// The registry's URL, without credentials.
     pub fn url(&self) -> &str {
         self.api.url()
     }
 
-    /// The error for a caller that waits less long than the registry's timeout.
+    /// The error for a caller whose own timeout is shorter than the registry's.
     pub fn timed_out(&self, waited: Duration) -> Error {
         self.api.timed_out(waited)
     }

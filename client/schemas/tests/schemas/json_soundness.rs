@@ -147,7 +147,7 @@ impl Generator {
     }
 }
 
-/// The schema, and whether the validator accepts each value.
+/// Returns the parsed schema, and whether the validator accepts each value.
 fn judge(json: &Value, values: &[Value]) -> (ParsedSchema, Vec<bool>) {
     let json = json!({"$schema": "https://json-schema.org/draft/2020-12/schema", "allOf": [json]});
     let parsed = ParsedSchema::parse(&schema(Format::JsonSchema, &json.to_string(), &[])).unwrap();

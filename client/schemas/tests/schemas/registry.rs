@@ -1,4 +1,4 @@
-//! The registry client: what it asks for, how often, and what it says when that fails.
+//! Tests the registry client's requests, its caching and its error messages.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What was done although its answer was lost is not an error.
+//! A change that was applied although its response was lost is not an error.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -12,7 +12,8 @@ use logd_proto::messages::{CreateTopicsResponse, DeleteTopicsResponse};
 use crate::answers::builder;
 use crate::answers::stub::{Said, Stub};
 
-/// Does what it is asked to without saying so, and refuses to do it twice.
+/// A broker that closes the connection at the first change, and rejects later ones as already
+/// applied.
 fn forgetful() -> Stub {
     let asked = AtomicUsize::new(0);
     Stub::start(move |request, _| {

@@ -14,7 +14,7 @@ use logd_proto::{Uuid, message};
 use crate::answers::in_time;
 use crate::answers::stub::{Said, Stub, metadata};
 
-/// What a broker believes of the cluster, and of the only partition of the topic `t`.
+/// A broker's view of the cluster, and of the only partition of the topic `t`.
 #[derive(Clone, Copy)]
 struct Belief {
     brokers: &'static [i32],
@@ -67,7 +67,7 @@ impl Pair {
         addresses.each_ref().map(String::as_str)
     }
 
-    /// It starts with the first broker.
+    /// A client that bootstraps from the first broker.
     fn client(&self) -> logd_client::ClientBuilder {
         Client::builder([self.addresses()[0]])
     }

@@ -1,4 +1,5 @@
-//! The client against brokers that say what a test wants: lost answers, refusals that pass, leaders that are away.
+//! The client against stub brokers with scripted faults: lost responses, transient errors and
+//! missing leaders.
 
 mod admin;
 mod deposed;

@@ -81,7 +81,7 @@ async fn records_without_a_key_wait_for_no_leader() {
     in_time(async { while stored_in(&producer).await != 0 {} }).await;
 }
 
-/// Gives out producer ids from the `n`th time on that it is asked.
+/// A broker that rejects the first `n` InitProducerId requests.
 fn without_ids_until(n: usize) -> Stub {
     let asked = AtomicUsize::new(0);
     Stub::start(move |request, _| match request {
@@ -103,7 +103,7 @@ async fn a_producer_id_is_waited_for_as_long_as_the_producer_tries() {
     let client = builder(&without_ids_until(usize::MAX)).build();
     let briefly = RetryPolicy::until(Duration::from_millis(300));
     let producer = client.producer().retry(briefly).build();
-    // The first ones may be given up before anybody has answered.
+    // The first records may expire before any response has arrived.
     let refused = async {
         loop {
             let sent = producer.send("t", Record::value("1")).await;

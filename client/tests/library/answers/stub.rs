@@ -1,4 +1,4 @@
-//! A broker that says what a test wants, and to all else what a broker says that is well.
+//! A stub broker that responds as a test's script says, and otherwise like a healthy broker.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -19,18 +19,18 @@ use logd_proto::messages::{
 };
 use logd_proto::produce::{ProducePartitionResponse, ProduceResponse, ProduceTopicResponse};
 
-/// What a test has a question answered with.
+/// How the stub responds to a request.
 pub enum Said {
-    /// What a broker says that is well.
+    /// The response of a healthy broker.
     Usual,
     This(Response),
-    /// Nothing: the connection stays open.
+    /// No response; the connection stays open.
     Nothing,
-    /// Nothing: the connection ends.
+    /// No response; the connection is closed.
     HungUp,
 }
 
-/// By its own address.
+/// Takes the request and the stub's own address.
 type Script = dyn Fn(&Request, &str) -> Said + Send + Sync;
 
 /// Answers for as long as the test's process lives.
@@ -56,7 +56,7 @@ impl Stub {
     }
 }
 
-/// Until one side has enough.
+/// Serves requests until either side closes the connection.
 fn serve(mut stream: TcpStream, address: &str, script: &Script) -> Option<()> {
     loop {
         let mut size = [0; 4];
@@ -122,7 +122,7 @@ fn usual(address: &str, request: Request) -> Response {
     }
 }
 
-/// What a broker speaks, and the level of `transaction.version` on which its cluster has agreed.
+/// An ApiVersions response with this finalized level of `transaction.version`.
 pub fn versions(transactions: i16) -> ApiVersionsResponse {
     let feature = message!(FinalizedFeatureKey {
         name: "transaction.version".into(),

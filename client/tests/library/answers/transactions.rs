@@ -17,7 +17,8 @@ fn no_coordinator() -> Response {
     message!(FindCoordinatorResponse { error_code }).into()
 }
 
-/// Commits a record with a coordinator that is gone afterwards, or was gone before if it has no last words.
+/// Commits a record with a coordinator that fails after handling EndTxn with `on_end_txn`, or
+/// before the commit if that is `None`.
 async fn committed_badly(last_words: Option<fn() -> Said>) -> TransactionError {
     let is_gone = AtomicBool::new(false);
     let broker = Stub::start(move |request, _| match request {
@@ -46,7 +47,7 @@ async fn committed_badly(last_words: Option<fn() -> Said>) -> TransactionError {
 
 #[tokio::test]
 async fn a_commit_that_may_have_happened_is_uncertain_whatever_is_said_later() {
-    // A coordinator that is replaced while it commits says the second.
+    // A coordinator that is replaced during the commit returns NOT_COORDINATOR.
     let replaced = || {
         let error_code = ErrorCode::NotCoordinator.code();
         Said::This(message!(EndTxnResponse { error_code }).into())

@@ -8,7 +8,8 @@ use logd_client::{ErrorCode, GroupConsumer, GroupEvent, GroupProtocol, OffsetAt,
 
 use crate::groups::{Fixture, PROTOCOLS, value, with_each_protocol, within_deadline};
 
-/// Polls all members until they hold so many partitions each, and checks that no partition ever has two owners.
+/// Polls all members until each has its number of partitions in `shares`, and checks that no
+/// partition ever has two owners.
 async fn settle(members: &mut [&mut GroupConsumer], shares: &[usize]) -> Vec<Vec<GroupEvent>> {
     let mut events = vec![Vec::new(); members.len()];
     within_deadline(async {

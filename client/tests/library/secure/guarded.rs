@@ -1,5 +1,5 @@
-//! A broker of our own making that asks who connects, as strictly as Kafka does: before a login, and while one is under
-//! way, it hangs up on every other question; and on all of them once a session is over.
+//! A stub broker that enforces authentication as strictly as Kafka. It closes the connection at any
+//! other request before or during a login, and at every request after the session has expired.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -29,14 +29,14 @@ const AUTHENTICATE: i16 = 36;
 pub struct Guarded {
     pub address: String,
     tls: Option<Arc<ServerConfig>>,
-    /// Without any, nobody logs in.
+    /// If empty, the broker requires no login.
     offers: &'static [Mechanism],
     session_ms: u32,
     connections: Arc<AtomicUsize>,
     logins: Arc<AtomicUsize>,
 }
 
-/// How far a connection's login is.
+/// The authentication state of a connection.
 enum Login {
     Outside,
     Begun(Mechanism),
@@ -94,7 +94,7 @@ impl Guarded {
         self
     }
 
-    /// Until one side has enough.
+    /// Serves requests until either side closes the connection.
     async fn serve(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Option<()> {
         let mut login = match self.offers {
             [] => Login::Inside(None),
@@ -115,7 +115,7 @@ impl Guarded {
         }
     }
 
-    /// An answer, and how the login stands then; without one of them the connection ends.
+    /// Returns the response and the next state. If either is `None`, the connection is closed.
     fn answer(&self, frame: Bytes, login: Login) -> (Option<Bytes>, Option<Login>) {
         match (i16::from_be_bytes([frame[0], frame[1]]), login) {
             (HANDSHAKE, Login::Outside | Login::Inside(Some(_))) => self.handshake(frame),
@@ -211,7 +211,7 @@ impl Guarded {
     }
 }
 
-/// Takes the head off a request of those old versions, and begins its answer.
+/// Consumes the header of a request in a non-flexible version, and starts its response.
 fn begin(frame: &mut Bytes) -> BytesMut {
     frame.advance(4);
     let correlation = frame.get_i32();
@@ -229,7 +229,7 @@ fn end(mut answer: BytesMut) -> Bytes {
     answer.freeze()
 }
 
-/// Others have keys that fit no password.
+/// Other users get keys that match no password.
 fn keys(mechanism: Mechanism, user: &str) -> Keys {
     let rounds = NonZeroU32::new(4096).expect("more than none");
     let password = if user == USER { PASSWORD } else { "\0" };

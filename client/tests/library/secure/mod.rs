@@ -1,4 +1,4 @@
-//! The client against brokers that ask who connects: TLS, certificates of both sides, SCRAM, and sessions that end.
+//! The client against brokers that authenticate it: TLS, mTLS, SCRAM and expiring sessions.
 
 mod guarded;
 mod pki;

@@ -19,7 +19,7 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// An authority that nobody else knows.
+/// A certificate authority for one test.
 pub struct Pki {
     authority: CertifiedIssuer<'static, KeyPair>,
 }
@@ -64,12 +64,12 @@ impl Pki {
         self.serving(Pki::broker(names), false)
     }
 
-    /// One that lets in who has a certificate.
+    /// A server configuration that requires a client certificate.
     pub fn server_that_asks(&self, names: &[&str]) -> Arc<ServerConfig> {
         self.serving(Pki::broker(names), true)
     }
 
-    /// One whose certificate was good until yesterday.
+    /// A server configuration whose certificate expired yesterday.
     pub fn expired(&self, names: &[&str]) -> Arc<ServerConfig> {
         let mut params = Pki::broker(names);
         let now = std::time::UNIX_EPOCH.elapsed().expect("a time after 1970");

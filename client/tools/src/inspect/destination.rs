@@ -1,6 +1,5 @@
-//! Where a group is to go, as somebody writes it: `start`, `end`, `OFFSET`, `+N`, `-N` or a time.
-//!
-//! Not here: what that is in a partition ([`super::reset`]).
+//! Parses the destination of an offset reset: `start`, `end`, `OFFSET`, `+N`, `-N` or a time.
+//! [`super::reset`] resolves it for each partition.
 
 use std::str::FromStr;
 
@@ -14,9 +13,9 @@ pub enum Destination {
     End,
     /// This offset.
     At(i64),
-    /// So many offsets on from where it is, or back.
+    /// A shift from the committed offset, forwards or backwards.
     By(i64),
-    /// The first record that is not older, in milliseconds since 1970.
+    /// The first record at or after this time, in milliseconds since 1970.
     Time(i64),
 }
 

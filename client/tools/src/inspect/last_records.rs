@@ -17,8 +17,9 @@ use super::scanner::{Scanner, scan};
 /// Offsets in the first window, at least. A fetch returns more than a few records anyway.
 const WINDOW_OFFSETS_MIN: i64 = 64;
 
-/// For each partition in `logs`, an offset that `count` records follow within its range, or the start of that range if
-/// it has fewer. With `committed_only`, a range must not exceed the last stable offset.
+/// For each partition in `logs`, an offset that `count` records follow within its range, or the
+/// start of that range if it has fewer. With `read_committed`, a range must not exceed the last
+/// stable offset.
 ///
 /// # Errors
 /// If a partition cannot be read for `timeout`.

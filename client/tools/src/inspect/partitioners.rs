@@ -17,7 +17,7 @@ use logd_proto::record_batch::Record;
 
 use super::scanner::{Scanner, scan};
 
-/// How much of a topic is read to find a key, and to judge the partitioner by other keys.
+/// How much of a topic is read to find a key, and to infer the partitioner from other keys.
 pub(super) const SEARCH_BYTES_MAX: usize = 32 << 20;
 const SAMPLE_BYTES_MAX: usize = 1 << 20;
 
@@ -71,7 +71,7 @@ pub fn is_compacted(settings: &[TopicSetting]) -> bool {
 /// What a topic's records say about the default partitioner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// Nothing that was read speaks against it.
+    /// All keys that were read are consistent with it.
     Fits,
     /// It would miss the key, which is in these partitions.
     MissesKey {

@@ -1,28 +1,28 @@
 //! Plans an offset reset for one partition. Pure.
 //!
-//! A planned offset is always within the log; otherwise a consumer would apply its `auto.offset.reset`. The row says so
-//! if another offset was requested.
+//! A planned offset is always within the log; otherwise a consumer would apply its
+//! `auto.offset.reset`. The plan has a note if another offset was requested.
 
 use logd_client_core::CommittedOffset;
 use serde::Serialize;
 
 use super::destination::Destination;
 
-/// What a partition holds: `start..end`.
+/// A partition's log start offset and end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Log {
     pub start: i64,
     pub end: i64,
 }
 
-/// What is asked for in one partition.
+/// The requested position in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResetTarget {
     Start,
     End,
     At(i64),
     By(i64),
-    /// The first record of a time; none if all are older.
+    /// The offset of the requested timestamp, or `None` if all records are older.
     Since(Option<i64>),
 }
 
@@ -31,7 +31,7 @@ pub enum ResetTarget {
 pub enum Status {
     Planned,
     Moved,
-    /// It cannot be moved; `note` says why.
+    /// The offset cannot be reset; `note` says why.
     LeftOut,
     /// The broker refused it; `note` says why.
     Failed,
@@ -42,13 +42,13 @@ pub enum Status {
 pub struct Row {
     pub topic: String,
     pub partition: i32,
-    /// Where the group is.
+    /// The group's committed offset before the reset.
     pub committed_offset: Option<i64>,
-    /// Where it would be, or is now.
+    /// The committed offset after the reset.
     pub new_offset: Option<i64>,
-    /// Records that it would not read. Unknown if it has committed nothing.
+    /// The number of records that the group would skip. Unknown if it has committed nothing.
     pub skipped: Option<i64>,
-    /// Records that it would read again.
+    /// The number of records that the group would read again.
     pub repeated: Option<i64>,
     pub status: Status,
     pub note: Option<String>,
@@ -68,7 +68,7 @@ impl ResetTarget {
 }
 
 impl Row {
-    /// `log`: none if the partition does not exist.
+    /// `log` is `None` if the partition does not exist.
     pub fn new(
         (topic, partition): (String, i32),
         committed: Option<i64>,
@@ -92,7 +92,7 @@ impl Row {
         };
         match found {
             Ok((log, to, note)) => {
-                // What is no longer there can neither be skipped nor be read again.
+                // Records that have been deleted are neither skipped nor read again.
                 let skipped = |from: i64| (to - from.max(log.start)).max(0);
                 let repeated = |from: i64| (from.min(log.end) - to).max(0);
                 row.new_offset = Some(to);
@@ -108,7 +108,7 @@ impl Row {
         row
     }
 
-    /// What the group is to commit.
+    /// The offset to commit, if the partition can be reset.
     pub fn commit(&self) -> Option<CommittedOffset> {
         Some(CommittedOffset {
             topic: self.topic.clone(),
@@ -120,7 +120,7 @@ impl Row {
 }
 
 impl Log {
-    /// An offset, and what is to be said about it; or why there is none.
+    /// Returns the new offset with an optional note, or the reason why there is none.
     fn find(
         self,
         committed: Option<i64>,

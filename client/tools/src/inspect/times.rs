@@ -1,9 +1,10 @@
 //! Times as people write and read them: `-1h`, `10 minutes ago`, `2026-12-17`, `17.12.2026 10:00`, RFC 3339,
 //! `@SECONDS`.
 //!
-//! Promise: a time without a zone is one of this machine's zone, and is said back with it ([`shown`]). A time that
-//! does not exist, because clocks skip it in spring, is an error; one that exists twice means the earlier. A time
-//! before 1970 means the start of that year, because Kafka gives negative timestamps other meanings.
+//! A time without a zone is in this machine's zone, which [`format_local`] prints too. A time that
+//! does not exist, because clocks skip it in spring, is an error; one that exists twice means the
+//! earlier. A time before 1970 means the start of that year, because Kafka gives negative
+//! timestamps other meanings.
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::{AmbiguousOffset, TimeZone};
@@ -111,7 +112,7 @@ fn unix_time(number: i64, now: i64) -> Option<i64> {
     readings.into_iter().find(|at| plausible.contains(at))
 }
 
-/// So long before now, if the text is a span of time.
+/// The time that long before `now`, if the text is a duration.
 fn ago(text: &str, now: &Zoned) -> Result<Option<i64>, String> {
     let Ok(span) = lowercase_units(text).parse::<Span>() else {
         return Ok(None);
@@ -177,7 +178,8 @@ pub fn shown_in_seconds(milliseconds: i64) -> String {
     shown(milliseconds - milliseconds.rem_euclid(1000))
 }
 
-/// As [`shown`], in a given zone. What no calendar has is shown as it is stored.
+/// Like [`format_local`], in a given zone. A value outside the calendar's range is shown as a
+/// number.
 pub fn shown_in(milliseconds: i64, zone: &TimeZone) -> String {
     let Ok(at) = Timestamp::from_millisecond(milliseconds) else {
         return format!("{milliseconds} ms");
@@ -189,8 +191,9 @@ pub fn shown_in(milliseconds: i64, zone: &TimeZone) -> String {
     at.to_zoned(zone.clone()).strftime(format).to_string()
 }
 
-/// Milliseconds since 1970 as `2026-12-17T09:00:00.000Z`, for programs. None for what no calendar
-/// has, and for what is negative, with which Kafka marks records without a time.
+/// Formats milliseconds since 1970 as `2026-12-17T09:00:00.000Z`, for programs. Returns `None` for
+/// a value outside the calendar's range, and for a negative one, with which Kafka marks a record
+/// without a timestamp.
 pub fn utc(milliseconds: i64) -> Option<String> {
     let at = (milliseconds >= 0).then(|| Timestamp::from_millisecond(milliseconds).ok());
     Some(format!("{:.3}", at??))

@@ -84,7 +84,7 @@ pub(super) struct Snapshot {
     pub quotas: BTreeMap<QuotaEntity, Quota>,
     /// What the cluster has and the fields above cannot express.
     pub omitted: Vec<String>,
-    /// The SASL user who asks.
+    /// The SASL user of the client that reads the cluster.
     pub caller: Option<String>,
 }
 

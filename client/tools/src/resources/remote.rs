@@ -229,7 +229,7 @@ async fn read_topics(
     Ok(())
 }
 
-/// Also returns what a file cannot say of the topic.
+/// Also returns descriptions of what a file cannot express about the topic.
 async fn read_topic(
     admin: &Admin,
     topic: &TopicInfo,

@@ -185,7 +185,7 @@ fn without_syncfs_the_copier_syncs_only_if_the_keeper_falls_behind() {
 
 #[test]
 fn a_read_by_index_enters_the_window_once_and_only_if_it_is_cold() {
-    // Beside the program, because tmpfs evicts nothing.
+    // Next to the test binary, because tmpfs evicts nothing.
     let program = std::env::current_exe().unwrap();
     let dir = tempfile::tempdir_in(program.parent().unwrap()).unwrap();
     let disk = Disk::open(Arc::new(RealFs), dir.path(), options(), &|_| {}).unwrap();

@@ -39,13 +39,14 @@ impl Log {
         }
     }
 
-    /// Whether the rows of an entry's segment are known to be in memory, up to the entry's own. This is a hint.
+    /// Whether the index of an entry's segment is known to be in memory, up to that entry. This is
+    /// a hint.
     pub fn are_rows_cached(&self, index: u64) -> bool {
         self.segment_outside_tail(index)
             .is_none_or(|segment| segment.file.is_index_cached())
     }
 
-    /// Loads the rows of an entry's segment, up to the entry's own. Blocks on the disk.
+    /// Loads the index of an entry's segment, up to that entry. Blocks on the disk.
     pub fn prefetch_rows(&self, index: u64) {
         if let Some(segment) = self.segment_outside_tail(index)
             && let Ok((rows, ledger)) = segment.readable()
@@ -55,7 +56,7 @@ impl Log {
         }
     }
 
-    /// Loads the rows that [`Log::last_control`] reads. Blocks on the disk.
+    /// Loads the index entries that [`Log::last_control`] reads. Blocks on the disk.
     pub fn prefetch_last_control(&self, number: u8, upto: u64) {
         let state = self.0.state.lock();
         let indexes: Vec<u64> = state.control.range(..=upto).map(|(at, _)| *at).collect();

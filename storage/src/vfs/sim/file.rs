@@ -1,4 +1,4 @@
-//! An open file of the simulated disk. Not here: what survives when the power goes (`sim`).
+//! An open file of the simulated disk. `sim` decides what survives a power cut.
 
 use super::Disk;
 use crate::vfs::{Mapped, VfsFile};

@@ -1,4 +1,4 @@
-//! Space on the simulated disk, and files that find too little.
+//! Space accounting on the simulated disk.
 
 use super::{Disk, Inode, power_is_off};
 use std::io;
@@ -28,7 +28,8 @@ impl Disk {
         }
     }
 
-    /// As [`Self::room_for`]. What there is, the file keeps, as on ext4.
+    /// Like [`Self::check_space`], but a failed allocation keeps the space that was left, as on
+    /// ext4.
     pub(super) fn take_room(&mut self, inode: u64, end: usize) -> io::Result<()> {
         let room = self.room_for(inode, end);
         let left = self.space.map_or(0, |s| s.saturating_sub(self.used()));

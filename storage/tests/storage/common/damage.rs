@@ -1,4 +1,4 @@
-//! Directories as workloads leave them, and what may happen to their files.
+//! Data directories left by workloads, and ways to corrupt their files.
 
 use super::{ROOT, Rng, World, overwrite};
 use logd_storage::vfs::{SimFs, Vfs};
@@ -12,7 +12,7 @@ pub const SEEDS: usize = 8;
 
 pub type Files = BTreeMap<PathBuf, Vec<u8>>;
 
-/// What one workload left on its disk, and what it may hold.
+/// The files that a workload left, and the states that its logs may have.
 pub struct Made {
     pub files: Files,
     pub world: World,
@@ -34,7 +34,7 @@ pub fn made(n: usize) -> &'static Made {
         for _ in 0..STEPS {
             assert!(world.step(&disk, &mut rng));
         }
-        // Some end in order, some in a crash.
+        // Some workloads end with a clean shutdown, and some with a crash.
         if n.is_multiple_of(2) {
             while disk.pump() {}
             drop(disk);

@@ -1,4 +1,5 @@
-//! A small world of logs: what was asked of a disk, what it acknowledged, and what it may then hold.
+//! A random workload on a few logs. It tracks which operations were submitted and acknowledged, and
+//! so which states recovery may produce.
 
 pub mod damage;
 pub mod offer;
@@ -17,7 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub const ROOT: &str = "/data";
 const LOGS: usize = 3;
 
-/// xorshift64*: the same everywhere.
+/// SplitMix64, which gives the same numbers on every platform.
 pub struct Rng(pub u64);
 
 impl Rng {
@@ -97,7 +98,8 @@ impl History {
         self.states.last().cloned().unwrap_or_default()
     }
 
-    /// The next operation leads to `state`; the answer counts it when it says Ok.
+    /// Records an operation that leads to `state`. The returned callback counts it as acknowledged
+    /// on success.
     fn ask(&mut self, state: Held) -> Done {
         self.states.push(state);
         let (number, acknowledged) = (self.states.len(), self.acknowledged.clone());
@@ -193,7 +195,7 @@ impl World {
         }
     }
 
-    /// As [`open`], with large writes as this world has them.
+    /// Like [`open`], and enables the WAL bypass if this workload uses it.
     pub fn open(&self, fs: &SimFs) -> Result<Disk, String> {
         let disk = open(fs).map_err(|e| e.to_string())?;
         if self.places {
@@ -202,7 +204,8 @@ impl World {
         Ok(disk)
     }
 
-    /// One random operation, then perhaps the disk's own work. False when the disk takes nothing any more.
+    /// Runs one random operation, and sometimes the disk's background work. Returns false when the
+    /// disk refuses operations.
     pub fn step(&mut self, disk: &Disk, rng: &mut Rng) -> bool {
         self.term = self.term.max(1);
         let n = rng.below(LOGS);
@@ -347,7 +350,8 @@ impl World {
             .collect()
     }
 
-    /// Each log is in a state that follows what was acknowledged and was asked for. Returns the states.
+    /// Checks that each log is in its last acknowledged state or a later submitted one. Returns the
+    /// states.
     pub fn check(&self, disk: &Disk, when: &str) -> Vec<Held> {
         let mut found = Vec::new();
         for (n, history) in &self.logs {
@@ -373,7 +377,7 @@ impl World {
         found
     }
 
-    /// After a crash: what is there is what counts from now on.
+    /// After a crash, takes the recovered states as the new starting point.
     pub fn settle(&mut self, disk: &Disk, when: &str) {
         let found = self.check(disk, when);
         for ((n, history), now) in self.logs.iter_mut().zip(found) {
@@ -389,12 +393,12 @@ impl World {
         self.logs.keys().copied()
     }
 
-    /// True if a log was ever asked to be like this.
+    /// Whether the workload ever gave the log this state.
     pub fn was_once(&self, n: usize, held: &Held) -> bool {
         *held == Held::default() || self.logs.get(&n).is_some_and(|h| h.states.contains(held))
     }
 
-    /// Whatever is served is what was once asked for.
+    /// Checks that every entry that is served was written with these contents.
     pub fn check_no_lies(&self, disk: &Disk, when: &str) {
         for (n, history) in &self.logs {
             let Ok(log) = disk.open_log(key(*n), log_options()) else {
@@ -415,7 +419,7 @@ impl World {
     }
 }
 
-/// Everything a log holds, by both doors; they must agree.
+/// Reads a whole log both by index and by offset, and checks that the results agree.
 pub fn read(log: &Log) -> Result<Held, String> {
     let bounds = log.bounds();
     let mut state = Held {

@@ -1,4 +1,4 @@
-//! What a leader has for a replica that needs files.
+//! The files that a leader sends to a replica that needs a snapshot.
 
 use super::{key, log_options, open};
 use logd_storage::vfs::SimFs;
@@ -14,7 +14,7 @@ pub struct Offer {
 }
 
 impl Offer {
-    /// A log of another disk, all of it.
+    /// Sends a whole log of another disk with these entries.
     pub fn of(key: LogKey, entries: Vec<Entry>) -> Self {
         let disk = open(&SimFs::new(1)).unwrap();
         let log = disk.open_log(key, log_options()).unwrap();
@@ -38,7 +38,7 @@ impl Offer {
         }
     }
 
-    /// Entries of 700 bytes, which say their term.
+    /// Entries of 700 bytes, whose contents encode their term and index.
     pub fn sample(n: usize, term: u64) -> Self {
         let entry = |index| Entry {
             id: EntryId { term, index },
@@ -48,7 +48,7 @@ impl Offer {
         Self::of(key(n), (0..24).map(entry).collect())
     }
 
-    /// Copies the files; `before` each piece, and once behind the last, something else may happen.
+    /// Copies the files. Calls `before` ahead of each chunk, and once after the last.
     pub fn copy(&self, to: &Log, mut before: impl FnMut(usize)) -> Result<Incoming, FilesError> {
         let mut files = to.incoming(self.upto, self.out.offer())?;
         for piece in 0.. {

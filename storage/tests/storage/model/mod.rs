@@ -1,5 +1,6 @@
-//! Random lives of a few logs beside a model that is a plain vector: after each step, every way to look at a
-//! log says what the vector says; after a power loss, what some vector since the last acknowledgement said.
+//! Runs random operations on a few logs and on a vector model of each. After each step, every kind
+//! of read must agree with the model. After a power loss, it must agree with some model since the
+//! last acknowledgement.
 
 mod vector;
 
@@ -16,7 +17,7 @@ use vector::{Held, Model};
 const LOGS: usize = 3;
 /// The first entry of a log may have any index.
 const FIRST_INDEX: [u64; LOGS] = [0, 1, 7];
-/// The one whose purged entries become a base.
+/// The log whose purged entries move into a base.
 const KEEPS: usize = 2;
 
 #[derive(Debug, Clone)]
@@ -27,16 +28,17 @@ enum Op {
         entries: Vec<New>,
     },
     Vote(usize, u8),
-    /// Drops so many entries from the end.
+    /// Drops this many entries from the end.
     Truncate(usize, usize),
-    /// Purges so many of a hundred of the entries present.
+    /// Purges this percentage of the entries.
     Purge(usize, usize),
-    /// A snapshot up to so many of a hundred, or behind the end.
+    /// Installs a snapshot at this percentage of the entries, or beyond the end.
     Snapshot(usize, usize),
     Roll(usize),
-    /// Drops what of the base lies below so many of a hundred.
+    /// Raises the floor to this percentage of the entries.
     Floor(usize),
-    /// Writes up to so many segments of the base anew as one, from one of them on; the number picks what stays.
+    /// Rewrites adjacent base segments as one: the first segment, their number, and a seed that
+    /// picks what stays.
     Rewrite(usize, usize, u64),
     Delete(usize),
     /// A leader's files take the place of the log that keeps a base, which may have been deleted before.
@@ -122,7 +124,7 @@ impl Life {
         self.models.last().cloned().unwrap()
     }
 
-    /// Takes a step; the answer is for the operation that takes it.
+    /// Records the next state, and returns the callback for the operation that leads to it.
     fn becomes(&mut self, model: Model) -> Done {
         let (number, acknowledged) = (self.models.len(), self.acknowledged.clone());
         self.models.push(model);
@@ -145,7 +147,7 @@ struct World {
     lives: Vec<Life>,
     term: u64,
     floor: i64,
-    /// Power is to go soon, or gone: nothing is compared any more, and operations may fail.
+    /// A power cut is scheduled or has happened, so nothing is compared, and operations may fail.
     doomed: bool,
 }
 
@@ -306,7 +308,7 @@ impl World {
         });
     }
 
-    /// Lets a log that has a base do something by which entries move there; how far is the log's to say.
+    /// Runs an operation that moves entries into the base. The log decides how many.
     fn settle(&mut self, to: impl FnOnce(&Log, Done) -> Result<(), String>) {
         let Some(log) = self.log(KEEPS) else { return };
         let before = self.lives[KEEPS].now();

@@ -1,4 +1,4 @@
-//! A log as a plain vector, and every way to look at one.
+//! A log modeled as a vector, and its comparison with every kind of read.
 
 use logd_storage::{EntryId, Kind, Log, Row, TermStart};
 
@@ -96,7 +96,7 @@ impl Model {
         })
     }
 
-    /// The entry so many of a hundred along; `None` behind the last one.
+    /// The entry at this percentage of the log; `None` beyond the last one.
     pub fn at(&self, percent: usize) -> Option<&Held> {
         self.entries.get(self.entries.len() * percent / 100)
     }

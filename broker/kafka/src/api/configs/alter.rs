@@ -19,7 +19,7 @@ use logd_proto::{StrBytes, message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Kafka's numbers for what is done with a key.
+/// Kafka's codes for config operations.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
@@ -60,7 +60,8 @@ pub enum AlterConfigsError {
     NoTopic,
 }
 
-/// Settings that decide who may do what, by how their names begin. Who could change them could do everything.
+/// Prefixes of the settings that control access. Anyone who can change them can gain every
+/// permission.
 const SUPER_USERS_ONLY: [&str; 9] = [
     "logd.auth.",
     "logd.rpc.tls",
@@ -73,10 +74,10 @@ const SUPER_USERS_ONLY: [&str; 9] = [
     "connection.failed.authentication.delay.ms",
 ];
 
-/// A change as it was asked for: the key, Kafka's number for the operation, the value.
+/// The key, the operation code and the value of a requested change.
 type Asked = (StrBytes, i8, Option<StrBytes>);
 
-/// What is asked of one resource.
+/// The requested changes to one resource.
 struct Wanted {
     kind: i8,
     name: StrBytes,
@@ -178,7 +179,7 @@ async fn alter_all(
     outcomes
 }
 
-/// A change, for the audit log. Values are left out: somebody may have sent a password.
+/// Describes a change for the audit log. Values are omitted because they may contain passwords.
 fn told(wanted: &Wanted) -> String {
     let whose = match (wanted.kind, wanted.name.as_str()) {
         (TOPIC, topic) => format!("topic {topic:?}"),
@@ -262,8 +263,9 @@ fn new_dead_letter_target(services: &Services, wanted: &Wanted) -> Option<String
     after.dead_letter_topic.filter(|_| is_new)
 }
 
-/// A setting that only super users change, if there is one among those that would change. `set`: what is set now. A
-/// request that replaces all takes back what it does not name, and may repeat what is there.
+/// Returns a setting that the request would change and that only super users may change. `set`
+/// holds the current settings. A replacing request resets the keys that it omits, and may repeat
+/// current values.
 fn for_super_users(wanted: &Wanted, set: &BTreeMap<String, String>) -> Option<String> {
     let guarded = |name: &str| SUPER_USERS_ONLY.iter().any(|begin| name.starts_with(begin));
     let repeats = |name: &str, value: Option<&str>| {

@@ -16,7 +16,7 @@ use logd_proto::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use logd_proto::{StrBytes, message};
 use std::collections::BTreeMap;
 
-/// From here on answers have fields for the type and the documentation.
+/// From this version on, responses include each config's type and documentation.
 const SAYS_KIND: i16 = 3;
 
 /// The config from which logctl discovers the admin API.
@@ -49,7 +49,7 @@ pub enum DescribeConfigsError {
     NoGroup,
 }
 
-/// How much of each configuration is wanted.
+/// The optional parts of each config entry that the request asks for.
 #[derive(Clone, Copy)]
 struct Detail {
     synonyms: bool,

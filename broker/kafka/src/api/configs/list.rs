@@ -1,4 +1,4 @@
-//! ListConfigResources: what has a configuration (KIP-1142).
+//! ListConfigResources: lists the resources that have a configuration (KIP-1142).
 
 use super::super::{Context, Services, errors};
 use super::{BROKER, GROUP, TOPIC};
@@ -7,13 +7,12 @@ use logd_proto::messages::list_config_resources_response::ConfigResource;
 use logd_proto::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use logd_proto::{ErrorCode, StrBytes, message};
 
-/// Types that are listed.
 const OURS: [i8; 3] = [TOPIC, BROKER, GROUP];
 
-/// Types that Kafka has, but that have no resources here: loggers, client metrics.
+/// Kafka's types that have no resources in logd: loggers and client metrics.
 const OTHERS: [i8; 2] = [8, 16];
 
-/// From here on a request names types; before, it could only ask for client metrics.
+/// From this version on, a request names resource types. Version 0 lists only client metrics.
 const SAYS_TYPES: i16 = 1;
 
 pub fn list(

@@ -1,15 +1,14 @@
-//! How many fetch sessions there may be, and which makes room for another (KIP-227's rules).
+//! The fetch session cache and its eviction rules (KIP-227).
 //!
-//! Promise: never more sessions, nor more partitions in all of them, than the limits say. A session
-//! that was not used for the eviction age makes room for any other. One that is in use, but was
-//! opened longer ago than that, makes room for a larger one. A consumer's session always makes room
-//! for a replica's. Pure: the caller has the clock and the dice.
-//! Not here: what a session knows (`session`).
+//! The number of sessions and their total number of partitions stay within the limits. A session
+//! that has been idle for the eviction age can be evicted by any other. One that is in use but
+//! older than that can be evicted by a larger one. A replica's session can always evict a
+//! consumer's. The code is pure: the caller supplies the time and random numbers.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-/// Consumers' sessions give way to replicas'.
+/// A replica's session can evict a consumer's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Privilege {
     Consumer,
@@ -19,9 +18,9 @@ pub enum Privilege {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CacheLimits {
     pub sessions: usize,
-    /// Of all sessions together.
+    /// The total over all sessions.
     pub partitions: usize,
-    /// How long a session is safe.
+    /// How long a session is protected from eviction.
     pub eviction_age: Duration,
 }
 
@@ -37,7 +36,7 @@ struct Slot<S> {
     used: Instant,
 }
 
-/// Sessions by their number.
+/// Sessions by ID.
 #[derive(Debug)]
 pub struct Cache<S> {
     limits: CacheLimits,
@@ -45,9 +44,9 @@ pub struct Cache<S> {
     partitions: usize,
     evictions: u64,
     by_use: BTreeSet<(Instant, i32)>,
-    /// Sessions that a larger one of anybody may replace.
+    /// Sessions that any larger session may evict.
     open_to_all: BTreeSet<Rank>,
-    /// Sessions that a larger one of a replica may replace.
+    /// Sessions that a replica's session may evict, if it ranks higher.
     open_to_replicas: BTreeSet<Rank>,
 }
 
@@ -64,7 +63,7 @@ impl<S> Cache<S> {
         }
     }
 
-    /// Applies from the next session on. Existing sessions stay until others need their room.
+    /// Applies to new sessions. Existing ones stay until they are evicted.
     pub fn set_limits(&mut self, limits: CacheLimits) {
         self.limits = limits;
     }
@@ -78,7 +77,7 @@ impl<S> Cache<S> {
         self.partitions
     }
 
-    /// Sessions that made room for others so far.
+    /// The number of sessions evicted so far.
     pub fn evictions(&self) -> u64 {
         self.evictions
     }
@@ -87,8 +86,8 @@ impl<S> Cache<S> {
         self.slots.get(&id).map(|slot| &slot.session)
     }
 
-    /// Adds a session if there is room or room can be made. Returns its number, which `dice`
-    /// proposes.
+    /// Adds a session, evicting others if necessary, and returns its ID. `random_id` generates
+    /// candidate IDs.
     pub fn insert(
         &mut self,
         now: Instant,
@@ -100,7 +99,7 @@ impl<S> Cache<S> {
         if !self.make_room_for_partitions(now, partitions) {
             return None;
         }
-        // More than one goes if the limit was lowered.
+        // More than one session is evicted if the limit was lowered.
         while self.slots.len() >= self.limits.sessions {
             if !self.evict_for(now, privilege, partitions) {
                 return None;
@@ -124,8 +123,8 @@ impl<S> Cache<S> {
         Some(id)
     }
 
-    /// Notes that a session was used, and how many partitions it has now. False if it does not
-    /// exist, or outgrew the limits and was removed for that.
+    /// Records a use of the session and its current size. Returns false if it does not exist, or
+    /// has outgrown the limits and was removed.
     pub fn touch(&mut self, id: i32, now: Instant, partitions: usize) -> bool {
         let Some(mut slot) = self.take(id) else {
             return false;
@@ -167,8 +166,8 @@ impl<S> Cache<S> {
         self.partitions += slot.partitions;
     }
 
-    /// Only sessions that nobody uses make room for partitions: a large session is no better than the
-    /// many small ones it would replace.
+    /// Evicts only idle sessions, because a large session is worth no more than the many small ones
+    /// that it would replace.
     fn make_room_for_partitions(&mut self, now: Instant, wanted: usize) -> bool {
         let fits = |cache: &Self| cache.partitions + wanted <= cache.limits.partitions;
         while !fits(self) && self.evict_unused(now) {}

@@ -16,10 +16,12 @@ use logd_replication::partition::{
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// From here on a consumer names its rack, and can be sent to another replica (KIP-392).
+/// From this version on, a consumer sends its rack and can be redirected to another replica
+/// (KIP-392).
 const RACK_SINCE: i16 = 11;
 
-/// The isolation level that wants only what is decided. For the other one transactions make no difference.
+/// The isolation level that reads only up to the last stable offset. The other level ignores
+/// transactions.
 pub const READ_COMMITTED: i8 = 1;
 
 /// Partitions for which one request waits for the bucket. More downloads would evict each other before they are sent.
@@ -102,7 +104,8 @@ impl<'a> FetchReader<'a> {
             rack,
             from: match (rack, reads_followers) {
                 (Some(_), _) => ReadFrom::AnyReplica,
-                // It was never sent to a follower: if it asks one, its metadata is old.
+                // This consumer was never redirected to a follower, so it reaches one only with
+                // stale metadata.
                 (None, true) => ReadFrom::FormerLeader,
                 (None, false) => ReadFrom::Leader,
             },

@@ -1,12 +1,12 @@
 //! One fetch session (KIP-227): which partitions its client wants, and what the client knows of each.
 //!
-//! Promise: a client that applies every answer knows what a whole answer would tell it: an answer leaves a
-//! partition out only if it has neither records nor news. Partitions that gave records go to the end, so
-//! that none starves while an answer has no room for all.
+//! An incremental response omits a partition only if it has no records and no changes, so the
+//! client knows as much as it would from a full response. Partitions that returned records move to
+//! the end of the order, so none starves when responses are full.
 //!
-//! A request reads only the partitions that are *due*. One stops being due when a response has found it idle, and is due
-//! again when the client names it, when its replica reports a change, or in a full scan. No clock, no reading.
-//! Not here: how many sessions there may be (`cache`).
+//! A request reads only the partitions that are *due*. A partition stops being due when a response
+//! finds it idle. It is due again when the client names it, when its replica reports a change, or
+//! in a full scan. This module is pure. `cache` limits the number of sessions.
 
 use logd_proto::fetch::{
     FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopicResponse, ForgottenTopic,
@@ -38,7 +38,8 @@ impl Topic {
         }
     }
 
-    /// A copy in memory of its own: a name in a request is a slice of the request's frame.
+    /// Copies the name, because a name in a request is a slice that keeps the whole frame in
+    /// memory.
     fn kept(&self) -> Self {
         match self {
             Topic::Name(name) => Topic::Name(StrBytes::from(&**name)),
@@ -82,7 +83,7 @@ pub fn requested_partitions(request: &FetchRequest, naming: Naming) -> Vec<Reque
     all
 }
 
-/// Groups partitions as an answer does: neighbours of one topic share an entry.
+/// Groups partitions for a response. Adjacent partitions of a topic share an entry.
 pub fn by_topic(found: Vec<PartitionResult>) -> Vec<FetchTopicResponse> {
     let mut last = None;
     let mut topics: Vec<FetchTopicResponse> = Vec::new();
@@ -109,7 +110,7 @@ pub fn by_topic(found: Vec<PartitionResult>) -> Vec<FetchTopicResponse> {
     topics
 }
 
-/// What the client was told of a partition.
+/// The offsets of a partition that were last sent to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Told {
     high_watermark: i64,
@@ -117,13 +118,13 @@ struct Told {
 }
 
 impl Told {
-    /// The client knows nothing yet. No partition has these offsets, so the next answer is news.
+    /// No partition has these offsets, so the next response includes the partition.
     const NOTHING: Told = Told {
         high_watermark: -1,
         log_start: -1,
     };
 
-    /// What the client knows after this answer.
+    /// What the client knows after this response.
     fn by(answer: &FetchPartitionResponse) -> Self {
         if answer.error.is_none() && answer.diverging_epoch.is_none() {
             Told {
@@ -131,13 +132,13 @@ impl Told {
                 log_start: answer.log_start_offset,
             }
         } else {
-            // To the client, a partition that is left out has no error. So the end of this error
-            // will be news.
+            // The client assumes that an omitted partition has no error, so the end of this error
+            // must be reported.
             Told::NOTHING
         }
     }
 
-    /// Whether an answer has anything that the client does not know.
+    /// Whether the response has anything that the client does not know.
     fn lacks(self, answer: &FetchPartitionResponse) -> bool {
         answer.record_bytes() > 0
             || !answer.error.is_none()
@@ -160,7 +161,7 @@ struct Member {
 #[derive(Debug)]
 pub struct Session {
     naming: Naming,
-    /// The number of the request that is to come next.
+    /// The epoch that the next request must have.
     epoch: i32,
     /// By token.
     members: HashMap<u64, Member>,
@@ -173,13 +174,13 @@ pub struct Session {
     last_position: u64,
 }
 
-/// The numbers of requests go from 1 to the largest, and then from 1 again: 0 opens a session.
+/// Epochs wrap around to 1, because 0 opens a session.
 fn after(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
 impl Session {
-    /// Opens a session for a full request, given the answers to it. All its partitions are due.
+    /// Opens a session from a full request and its results. All its partitions are due.
     pub fn open(
         naming: Naming,
         wanted: &[RequestedPartition],
@@ -220,11 +221,11 @@ impl Session {
         &self.ready
     }
 
-    /// Applies the session's next request. Returns what to read for it, in order; the results go to
-    /// [`Session::answer`] with the same epoch.
+    /// Applies the session's next request and returns the partitions to read, in order. Pass the
+    /// results to [`Session::filter_results`] with the same epoch.
     ///
     /// # Errors
-    /// A request that is not the next one, or names topics in another way.
+    /// If the request has the wrong epoch, or switches between topic names and IDs.
     pub fn advance(
         &mut self,
         epoch: i32,
@@ -280,7 +281,7 @@ impl Session {
     }
 
     fn want(&mut self, wanted: &[RequestedPartition]) {
-        // Partitions of one topic stand together and share the memory of its name.
+        // The partitions of a topic are adjacent, and share one copy of its name.
         let mut name: Option<(&Topic, Topic)> = None;
         for RequestedPartition {
             topic, partition, ..
@@ -326,8 +327,8 @@ impl Session {
         self.tokens.get(&key).copied()
     }
 
-    /// Returns those results for the request `epoch` that the client does not know yet, and notes
-    /// that it knows them now.
+    /// Returns the results of the request `epoch` that are new to the client, and records them as
+    /// sent.
     ///
     /// # Errors
     /// If another request of the session has come meanwhile.

@@ -1,5 +1,4 @@
-//! Tests of fetch sessions: what clients learn from them, and which ones stay when there are too
-//! many.
+//! Tests of what clients learn from fetch sessions, and of which sessions are evicted.
 
 use super::cache::{Cache, CacheLimits, Privilege};
 use super::session::{Naming, PartitionResult, RequestedPartition, Session, Topic, by_topic};
@@ -118,7 +117,7 @@ fn trap_11_an_answer_holds_only_partitions_with_records_or_news() {
     answers[5] = found(5, 0, 10);
     let news = session.answer(1, answers.clone()).unwrap();
     assert_eq!(indexes(&news), [1, 2, 3, 4, 5]);
-    // Offsets are told once. An error, or another replica to read from, is told for as long as it
+    // Offsets are reported once. An error or a preferred read replica is reported for as long as it
     // lasts.
     go_on(&mut session, 2);
     answers[5] = found(5, 0, 0);
@@ -170,7 +169,7 @@ fn trap_11_requests_of_a_session_come_in_their_order_or_are_refused() {
         "a request sent again"
     );
     assert!(ask(&mut session, 2).is_ok());
-    // The first one's answer comes late: its client has gone on without it.
+    // The first request's response is late, and its client has moved on.
     let late = session.answer(1, vec![found(0, 1, 1)]);
     assert_eq!(late, Err(ErrorCode::InvalidFetchSessionEpoch));
     assert!(session.answer(2, vec![found(0, 1, 1)]).is_ok());
@@ -206,7 +205,7 @@ fn trap_09_partitions_that_gave_records_go_to_the_end_so_that_none_starves() {
     let mut served = Vec::new();
     for epoch in 1..=2 * PARTITIONS {
         let order = go_on(&mut session, epoch);
-        // Every partition has records, and an answer has room for those of one.
+        // Every partition has records, and a response has space for only one partition's.
         let first = order[0].partition.partition;
         let answers = order.iter().map(|w| {
             let index = w.partition.partition;
@@ -437,9 +436,9 @@ fn a_session_that_outgrows_the_limit_of_partitions_is_over() {
     assert_eq!((counts.sessions, counts.partitions), (0, 0));
 }
 
-// --- who makes room ---------------------------------------------------------------------------------------
+// --- eviction ---
 
-/// A cache of two slots, and sessions that are called by their number.
+/// A cache with two slots, whose session IDs count up from 1.
 struct Two {
     cache: Cache<()>,
     now: Instant,
@@ -555,9 +554,9 @@ enum Event {
     Repair(i32),
     Want(i32),
     Forget(i32),
-    /// A request, and how many bytes of records its answer has room for.
+    /// A request, and the most bytes of records in its response.
     Fetch(usize),
-    /// A request whose answer is lost: the next one opens a new session.
+    /// A request whose response is lost, so the next one opens a new session.
     Lost(usize),
     /// A request that reads, and then gets an empty response because of a quota.
     Throttled,
@@ -585,7 +584,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     proptest::collection::vec(event, 1..120)
 }
 
-/// A partition as it is. A byte is a record.
+/// The true state of a partition. Each byte is one record.
 #[derive(Debug, Default)]
 struct Place {
     start: i64,

@@ -1,8 +1,7 @@
 //! The broker's fetch sessions: what a request changes in its session, before and after the read.
 //!
-//! Invariant: no task holds the cache's lock and a session's lock at once. It takes a session's
-//! handle from the cache, uses the session, and then tells the cache.
-//! Not here: reading.
+//! No task holds the cache's lock and a session's lock at once. It takes a session's handle from
+//! the cache, uses the session, and then updates the cache.
 
 use super::cache::{Cache, CacheLimits, Privilege};
 use super::session::{Naming, PartitionResult, RequestedPartition, Session, requested_partitions};
@@ -170,7 +169,7 @@ impl Sessions {
         })
     }
 
-    /// Returns the session's number, and those results that go into the answer.
+    /// Returns the session ID and the results that belong in the response.
     ///
     /// # Errors
     /// If another request of the session has come meanwhile.

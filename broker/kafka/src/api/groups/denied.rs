@@ -1,6 +1,7 @@
-//! Requests that are about one group, from clients that may not use it, or that would create it with the id of a share group.
+//! Rejects a request for one group if the client is not authorized, or if it would create the group
+//! with the ID of a share group.
 //!
-//! Not here: requests that name several groups, which are answered group by group.
+//! Requests that name several groups are authorized group by group in their handlers.
 
 use super::super::{Context, Services, errors};
 use super::membership::not_joined;

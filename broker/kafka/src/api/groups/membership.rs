@@ -17,17 +17,17 @@ use logd_proto::messages::{
 use logd_proto::{ErrorCode, StrBytes, message};
 use std::future::Future;
 
-/// From here on a member says how long a rebalance waits for it.
+/// From this version on, a member sends its rebalance timeout.
 const REBALANCE_TIMEOUT_SINCE: i16 = 1;
-/// From here on a client comes back with the id it is told (KIP-394).
+/// From this version on, a new member rejoins with the ID that it is given (KIP-394).
 const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
-/// From here on a protocol's name may be null.
+/// From this version on, the protocol name may be null.
 const NULL_PROTOCOL_SINCE: i16 = 7;
-/// From here on a leader may keep its assignment (KIP-814).
+/// From this version on, the leader may keep its assignment (KIP-814).
 const SKIP_ASSIGNMENT_SINCE: i16 = 9;
-/// From here on a sync names the protocol that the member expects (KIP-559).
+/// From this version on, SyncGroup names the protocol that the member expects (KIP-559).
 const SYNC_PROTOCOL_SINCE: i16 = 5;
-/// From here on several leave at once (KIP-345).
+/// From this version on, several members can leave in one request (KIP-345).
 const LEAVE_BATCH_SINCE: i16 = 3;
 
 pub async fn join<S: Future<Output = ()>>(
@@ -163,7 +163,8 @@ pub async fn sync<S: Future<Output = ()>>(
     }
 }
 
-/// Clients give up when a sync tells them that the group is being loaded. Called to rejoin they ask again, as with Kafka.
+/// Clients treat COORDINATOR_LOAD_IN_PROGRESS in SyncGroup as fatal. Like Kafka, tell them to
+/// rejoin instead.
 fn as_expected_by_sync(refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::Loading => Refusal::RebalanceInProgress,
@@ -215,7 +216,8 @@ pub async fn heartbeat(
     };
     async move {
         let beat = match outcome(submitted).await {
-            // As with Kafka: clients do not expect to be told, and sessions begin anew once the group is loaded.
+            // As in Kafka: clients do not expect this error here, and session timers restart once
+            // the group is loaded.
             Err(Refusal::Loading) => Ok(()),
             beat => beat,
         };
@@ -268,7 +270,7 @@ fn left(leaving: Vec<Leaving>, verdicts: Verdicts, batch: bool) -> LeaveGroupRes
         Err(refusal) => message!(LeaveGroupResponse {
             error_code: told(code(refusal))
         }),
-        // Old versions have one member, and one place for its error.
+        // Old versions have one member and only the top-level error code.
         Ok(verdicts) if !batch => message!(LeaveGroupResponse {
             error_code: verdicts.into_iter().map(verdict).next().unwrap_or(0)
         }),

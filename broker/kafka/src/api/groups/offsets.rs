@@ -35,16 +35,16 @@ use logd_proto::{ErrorCode, StrBytes, Uuid, message};
 use std::future::Future;
 use std::sync::Arc;
 
-/// From here on topics are named by their ids (KIP-848).
+/// From this version on, topics are identified by ID (KIP-848).
 const TOPIC_IDS_SINCE: i16 = 10;
 /// From this version on a commit can carry a member epoch (KIP-848).
 const MEMBER_EPOCH_SINCE: i16 = 9;
-/// From here on one fetch asks for several groups (KIP-709).
+/// From this version on, one OffsetFetch can name several groups (KIP-709).
 const SEVERAL_GROUPS_SINCE: i16 = 8;
-/// From here on a fetch that fails as a whole has a place to say so.
+/// From this version on, OffsetFetch has a top-level error code.
 const FETCH_ERROR_SINCE: i16 = 2;
 
-/// Topics by name and by id: what offsets need of the metadata.
+/// The topic lookups that offset requests need.
 pub(super) trait Topics {
     fn id_of(&self, name: &str) -> Option<Uuid>;
     fn name_of(&self, id: &Uuid) -> Option<Name>;
@@ -131,7 +131,7 @@ pub async fn commit(
     }
 }
 
-/// A topic that offsets are committed for, or why they cannot be.
+/// The name and ID of a topic, or the error for all its partitions.
 type Known = Result<(Name, Uuid), ErrorCode>;
 
 fn resolve(topics: &impl Topics, by_name: &StrBytes, id: &Uuid, by_id: bool) -> Known {
@@ -183,8 +183,8 @@ fn offset(topic: &Name, id: &Uuid, at: &OffsetCommitRequestPartition) -> OffsetT
     }
 }
 
-/// A topic for the answer: its name, its id and its partitions. Partitions that the group was not
-/// asked about come with their error.
+/// A topic's name, ID and partitions, for the response. A partition that failed validation has its
+/// error.
 type Asked = (StrBytes, Uuid, Vec<(i32, Option<ErrorCode>)>);
 
 fn places(
@@ -230,17 +230,16 @@ fn committed(asked: Vec<Asked>, verdicts: Verdicts) -> OffsetCommitResponse {
     message!(OffsetCommitResponse { topics })
 }
 
-/// One group's part of a fetch, underway.
+/// One group's part of an OffsetFetch request, while it waits for the group's reply.
 struct Underway {
     group: StrBytes,
-    /// Topics that the request names and gets no offsets of, and why.
+    /// Requested topics that get an error instead of offsets.
     refused: Vec<(OffsetFetchRequestTopics, ErrorCode)>,
-    /// The request names no topics: it gets those that its client may see.
+    /// The request names no topics, so it gets all that its client may describe.
     all: bool,
-    /// The partitions that were asked for. Old versions need them for an answer even if the group
-    /// gives none.
+    /// The requested partitions. Old versions list them in the response even if the group fails.
     asked: Vec<(Name, i32)>,
-    /// Offsets that an open transaction may still change are not wanted.
+    /// The client does not want offsets that an open transaction may still change.
     stable: bool,
     submitted: Result<Answer<Result<Fetched, Refusal>>, ErrorCode>,
 }
@@ -321,7 +320,8 @@ async fn begin(
         } else {
             Ok(name(&topic.name))
         };
-        // Who may not use the group learns nothing, so there is no reason to ask about its topics.
+        // A client that may not describe the group gets no offsets, so its topics need no
+        // authorization.
         let known = match allowed {
             Ok(()) => known.and_then(|name| shown.check(&name).map(|()| name)),
             Err(_) => known,
@@ -382,7 +382,7 @@ async fn finish(
     }
     let (rows, failed) = match read {
         Ok(rows) => (told_stable(rows, fetch.stable), None),
-        // Version 1 has no place for the error but the partitions that were asked for.
+        // Version 1 has no top-level error code, so each requested partition carries the error.
         Err(code) if version < FETCH_ERROR_SINCE => {
             let nothing = |(topic, index)| (topic, index, Ok(None));
             (fetch.asked.into_iter().map(nothing).collect(), Some(code))
@@ -401,10 +401,10 @@ async fn finish(
     })
 }
 
-/// A row of the answer.
+/// A topic, a partition, and its committed offset or error.
 type Row = (Name, i32, Result<Option<CommittedOffset>, ErrorCode>);
 
-/// Whoever wants only what is stable is told to come again for the rest (KIP-447).
+/// With `stable`, offsets that are pending in a transaction get a retriable error (KIP-447).
 fn told_stable(fetched: Fetched, stable: bool) -> Vec<Row> {
     let Fetched {
         mut offsets,
@@ -439,7 +439,7 @@ fn refused_topic(
     })
 }
 
-/// Puts the rows of each topic together. They come in the request's order, or sorted by topic.
+/// Groups the entries by topic. They arrive in request order, or sorted by topic.
 fn gather(topics: &impl Topics, version: i16, rows: Vec<Row>) -> Vec<OffsetFetchResponseTopics> {
     let mut answer: Vec<OffsetFetchResponseTopics> = Vec::new();
     for (topic, index, offset) in rows {
@@ -500,7 +500,7 @@ fn partition(
     }
 }
 
-/// The same answer in the format of older versions.
+/// Converts the response to the single-group format of older versions.
 fn one_group(version: i16, group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     let whole = group.error_code;
     let older = |topic: OffsetFetchResponseTopics| {

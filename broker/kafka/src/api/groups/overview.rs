@@ -15,7 +15,7 @@ use logd_proto::{ErrorCode, StrBytes, message};
 use std::future::Future;
 use std::sync::Arc;
 
-/// From here on a group that does not exist is an error; before, it is a dead one.
+/// From this version on, a missing group is an error. Older versions describe it as Dead.
 const NOT_FOUND_SINCE: i16 = 6;
 
 pub async fn list(

@@ -86,12 +86,12 @@ pub async fn delete_offsets(
     async move { deleted(asked, outcome(submitted).await) }
 }
 
-/// A topic of the request, with its partitions, and why the group is not asked about one.
+/// A requested topic with its partitions, each with the result of its validation.
 type AskedTopic = (StrBytes, Vec<(i32, Result<(), ErrorCode>)>);
 
 type Asked = Vec<AskedTopic>;
 
-/// The partitions that the group is asked about.
+/// The partitions that passed validation.
 fn places((topic, partitions): &AskedTopic) -> impl Iterator<Item = (Name, i32)> {
     let of = name(topic);
     let there = partitions.iter().filter(|(_, there)| there.is_ok());
@@ -111,7 +111,7 @@ fn deleted(asked: Asked, verdicts: Verdicts) -> OffsetDeleteResponse {
     let topics = asked.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|(partition_index, there)| {
             let error_code = match there {
-                // As many verdicts as places were named.
+                // The group returns one result for each valid partition.
                 Ok(()) => verdict(verdicts.next().unwrap_or(Err(Refusal::NotAvailable))),
                 Err(code) => told(code),
             };

@@ -1,6 +1,6 @@
-//! TxnOffsetCommit: offsets that count when a producer's transaction is committed.
+//! TxnOffsetCommit: stages offsets that take effect when the producer's transaction commits.
 //!
-//! Not here: whether the transaction is open, which its coordinator says.
+//! The transaction coordinator checks that the transaction is open.
 
 use super::super::Services;
 use super::super::permission::Question;
@@ -71,7 +71,7 @@ fn in_transaction(response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
     })
 }
 
-/// Every partition of the request gets this answer.
+/// Returns the error for every partition of the request.
 pub(in crate::api) fn refused(
     request: &TxnOffsetCommitRequest,
     code: ErrorCode,
@@ -94,7 +94,7 @@ pub(in crate::api) fn refused(
     })
 }
 
-/// `adds`: the group's partition belongs to the transaction from now on.
+/// With `adds`, the group's partition of the offsets topic is added to the transaction.
 ///
 /// # Errors
 /// For the whole request.
@@ -124,7 +124,7 @@ pub(in crate::api) async fn commit(
     let producer: Producer = (request.producer_id, request.producer_epoch);
     let away = Refused::Group(ErrorCode::NotCoordinator);
     let partition = services.partition_of_group(group).ok_or(away)?;
-    // Before the question: what ends from here on is heard of.
+    // Read the epoch before the verification, so that no later end of the transaction is missed.
     let epoch = partition.leadership().epoch;
     let verify = VerifyPartition {
         id: (&*request.transactional_id).into(),
@@ -153,7 +153,7 @@ pub(in crate::api) async fn commit(
     Ok(in_transaction(pending.into_response(verdicts)))
 }
 
-/// Who refuses a request as a whole.
+/// An error for the whole request, by its source.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::api) enum Refused {
     Group(ErrorCode),

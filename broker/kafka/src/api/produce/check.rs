@@ -1,10 +1,10 @@
 //! Checks a batch before it is queued, and converts it to the form in which its topic stores it.
 //!
-//! A batch may be a thousand times larger when it is decompressed. Its size limit applies to the
-//! compressed size, and its records are checked in bounded memory: those of an ordinary batch at
-//! once, others outside of the connections' tasks.
+//! A batch may be a thousand times larger when decompressed. The size limit applies to the
+//! compressed size, and the records are validated in bounded memory: inline for an ordinary batch,
+//! and on the blocking pool for a large one.
 //!
-//! Not here: sequences and leadership, which the partition checks.
+//! The partition checks sequence numbers and leadership.
 
 use super::error::ProduceError;
 use crate::api::Services;
@@ -20,21 +20,21 @@ use logd_proto::record_batch::{
 use logd_replication::partition::{AdmissionCache, Partition, ValidBatch};
 use std::time::Instant;
 
-/// From here on zstd may be used (KIP-110).
+/// From this version on, zstd may be used (KIP-110).
 const ZSTD: i16 = 7;
 
-/// A check in a connection's task takes about a millisecond at most: decompressed bytes,
+/// The most decompressed bytes that are validated in the connection's task, which takes about a
+/// millisecond.
 const INLINE_BYTES_MAX: usize = 1 << 20;
-/// and records.
+/// The most records that are validated in the connection's task.
 const INLINE_RECORDS_MAX: i32 = 50_000;
 
-/// Decompressed bytes for a short turn: a fraction of a second, whatever the codec.
+/// The most decompressed bytes of a short job: a fraction of a second with any codec.
 const SHORT_TURN_BYTES_MAX: usize = 64 << 20;
 
-/// Validates a batch and converts it to what its topic stores: with the broker's time, or in
-/// another codec, if the topic says so, and with the right maximum timestamp if the header's is
-/// wrong. The second value is the append time for the response. Gives up at `until`, when nobody
-/// waits any more.
+/// Validates a batch and converts it to the form that its topic stores: sets the append time or
+/// changes the codec if the topic asks for that, and corrects a wrong maximum timestamp. Also
+/// returns the append time for the response. Fails at `until`.
 pub(super) async fn check(
     services: &Services,
     partition: &Partition,
@@ -47,7 +47,7 @@ pub(super) async fn check(
     let config = cache.config(partition.topic_id(), || partition.config());
     let limits = BatchLimits {
         zstd: version >= ZSTD,
-        // Times are looked at record by record, so that each can be named.
+        // Timestamps are checked record by record, so that the error can name each record.
         ..BatchLimits::size(config.max_message_bytes())
     };
     let header =
@@ -84,14 +84,14 @@ pub(super) async fn check(
     Ok((ValidBatch { bytes, header }, append_time))
 }
 
-/// `None` if that would take longer than a connection's task may.
+/// Validates the records in the connection's task. `None` if that would take too long.
 fn look_at_once(
     records: &[u8],
     header: &BatchHeader,
     rules: &RecordRules,
 ) -> Option<Result<RecordsSummary, RecordsError>> {
     let is_compressed = header.attributes.compression() != Some(Compression::None);
-    // Decompressed, these are very likely too large: there is no need to try.
+    // Such a batch is very likely too large when decompressed, so do not try.
     let is_long = is_compressed && records.len() > INLINE_BYTES_MAX / 4;
     if is_long || header.record_count > INLINE_RECORDS_MAX {
         return None;
@@ -110,8 +110,8 @@ fn is_larger<T>(found: &Result<T, RecordsError>) -> bool {
     found.as_ref().err().is_some_and(too_large)
 }
 
-/// A batch's decompressed size is known only when it has been read. If it is too large for a short
-/// turn, the check begins again in a long one.
+/// Validates the records on the blocking pool. The decompressed size is unknown beforehand, so a
+/// batch that proves too large for a short job starts again as a long one.
 async fn look_in_turn(
     services: &Services,
     records: &Bytes,
@@ -160,7 +160,7 @@ async fn check_record_sizes(
     Err(ProduceError::new(ErrorCode::InvalidRecord, &why))
 }
 
-/// The batch in the codec of its topic.
+/// Recompresses the batch with its topic's codec.
 async fn repacked(
     services: &Services,
     partition: &Partition,
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
     use std::future::{pending, ready};
 
-    /// The handler tells the sequencer by this whether the batch will come again.
+    /// The handler uses this to tell the sequencer whether the batch will be retried.
     #[tokio::test]
     async fn a_timeout_is_retriable_but_an_invalid_batch_is_not() {
         let now = Instant::now();

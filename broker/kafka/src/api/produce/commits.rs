@@ -111,7 +111,7 @@ pub(super) struct PendingBatch {
     pub appending: PendingAppend,
     /// The result of `appending`, which must not be polled again.
     pub appended: Option<Appended>,
-    /// The client waits for as many replicas as the topic wants.
+    /// The client uses `acks=all`, so the response waits for `min.insync.replicas`.
     pub for_all: bool,
     pub quirks: ClientQuirks,
 }

@@ -8,7 +8,7 @@ use logd_proto::record_batch::{BatchError, BatchHeader, RecordsError};
 use logd_proto::{ErrorCode, StrBytes};
 use logd_replication::partition::AppendError;
 
-/// How many records are named at most that are refused for the same reason.
+/// The most records that a response lists for the same error.
 const RECORD_ERRORS_MAX: i32 = 10_000;
 
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl ProduceError {
         Self::new(code, &error.to_string())
     }
 
-    /// A batch that claims to have the broker's time claims it for each of its records.
+    /// A batch that wrongly claims LogAppendTime gets an error for each of its records.
     pub fn invalid_batch(batch: &[u8], error: &BatchError) -> Self {
         let count = match error {
             BatchError::LogAppendTime => BatchHeader::parse(batch).map_or(0, |h| h.record_count),
@@ -86,7 +86,7 @@ impl From<RecordsError> for ProduceError {
     }
 }
 
-/// Names every record that is to blame, so that a producer can send the others again (KIP-467).
+/// Lists every invalid record, so that the producer can resend the others (KIP-467).
 fn record_errors(error: &RecordsError) -> Vec<RecordError> {
     match error {
         RecordsError::Keyless { indexes } => {

@@ -1,4 +1,4 @@
-//! WriteTxnMarkers: an operator ends a transaction that nobody else will.
+//! WriteTxnMarkers: lets an operator end a hanging transaction.
 
 use crate::api::errors::{self, denied, told};
 use crate::api::topic_resolver::{TopicAccess, TopicRef, TopicResolver};

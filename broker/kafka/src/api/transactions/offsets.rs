@@ -16,9 +16,9 @@ use logd_transactions::{AddPartitions, Partitions};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// From here on TxnOffsetCommit adds the group to the transaction (KIP-890).
+/// From this version on, TxnOffsetCommit adds the group to the transaction (KIP-890).
 const ADDS_SINCE: i16 = 5;
-/// From here on there is a code for errors that a new transaction would resolve.
+/// From this version on, clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 4;
 
 pub async fn add_offsets(
@@ -87,7 +87,7 @@ fn not_part(why: VerificationError, version: i16) -> ErrorCode {
         VerificationError::ConcurrentTransaction if version >= ADDS_SINCE => {
             ErrorCode::ConcurrentTransactions
         }
-        // Older clients ask again on this.
+        // Older clients retry on this code.
         VerificationError::ConcurrentTransaction => ErrorCode::CoordinatorLoadInProgress,
         VerificationError::CoordinatorUnavailable => ErrorCode::CoordinatorNotAvailable,
     }

@@ -17,9 +17,9 @@ use logd_proto::{ErrorCode, StrBytes, message};
 use logd_transactions::{AddPartitions, Partitions, TxnError};
 use std::sync::Arc;
 
-/// From here on one request has several transactions, and comes from a broker.
+/// From this version on, a request comes from a broker and has several transactions.
 const OF_BROKERS_SINCE: i16 = 4;
-/// From here on there is a code for errors that a new transaction would resolve.
+/// From this version on, clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 5;
 
 pub async fn add_partitions(
@@ -56,7 +56,7 @@ pub async fn add_partitions(
     })
 }
 
-/// All partitions of a transaction are added, or none: then those that are no obstacle say so.
+/// Adds all partitions or none. If one is invalid, the valid ones get OPERATION_NOT_ATTEMPTED.
 async fn one(
     services: &Services,
     context: &Context,

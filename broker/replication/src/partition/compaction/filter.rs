@@ -1,16 +1,16 @@
-//! What stays of one batch. Pure: a batch, what is known of its keys, and a time.
+//! Decides which records of a batch survive compaction. The code is pure.
 //!
-//! A record goes if a later one has its key, or if it has no key. The last tombstone of a key stays
-//! for a while: the first compaction that meets it notes in its batch until when, and readers that
-//! began before have read it by then. No replica can miss a tombstone and still have the records
-//! that it removes: only entries that have left the Raft log are compacted, and a replica that
-//! lacks those gets files in place of its own.
-//! A batch without any record left goes as a whole, unless a producer's retry may still have to be
-//! recognised by it: then its header stays.
+//! A record is removed if it has no key, or if a later record has its key. The last tombstone of a
+//! key is kept until a delete horizon, which the first compaction to see it writes into its batch,
+//! so that readers that started earlier can read it. No replica can miss a tombstone and keep the
+//! records that it deletes: only entries that have left the Raft log are compacted, and a replica
+//! that lacks those receives the leader's files instead of its own. A batch without records is
+//! removed, but its header is kept if it may be needed to recognize a producer's retry.
 //!
-//! What is compacted is decided. Records of aborted transactions go, those of others belong to no transaction any more, so
-//! that nobody needs the marker behind them. It stays for a while, like a tombstone: a reader may have its records already.
-//! Source: Kafka's `LogCleaner` and KIP-534.
+//! Only completed transactions are compacted. Records of aborted transactions are removed, and
+//! those of committed ones lose their transactional flag, so nothing depends on the marker any
+//! more. The marker is kept until a horizon like a tombstone, because a reader may already have its
+//! records. This follows Kafka's `LogCleaner` and KIP-534.
 
 use super::keys::{KeyHash, KeyHashing, KeyMap};
 use crate::partition::read::AbortedRanges;
@@ -21,47 +21,50 @@ use logd_proto::record_batch::{
 };
 use std::collections::HashSet;
 
-/// Larger batches, compressed or decompressed, are not held in memory: judging them takes longer.
+/// Batches that are larger, compressed or decompressed, are streamed instead of held in memory,
+/// which is slower.
 const HELD_BYTES_MAX: usize = 4 << 20;
 
-/// Markers stay at least so long: a reader asks for them a moment after it was given the records.
+/// Markers are kept at least this long, because a reader looks them up a moment after it has read
+/// the records.
 const MARKER_MS_MIN: i64 = 60_000;
 
-/// What a batch is judged by.
+/// The inputs that decide which records of a batch are kept.
 pub struct Judge<'a> {
-    /// Where each key was seen last, of the records below `mapped_to`.
+    /// The last offset of each key, among the records below `mapped_to`.
     pub keys: &'a KeyMap,
     pub mapped_to: i64,
-    /// First offsets of the batches by which producers' retries are recognised.
+    /// The base offsets of the batches that are needed to recognize producers' retries.
     pub remembered: &'a HashSet<i64>,
     pub aborted: &'a AbortedRanges,
-    /// Tombstones that had to stay until an earlier time go.
+    /// Tombstones with an earlier delete horizon are removed.
     pub now_ms: i64,
-    /// Until when a tombstone has to stay that is met for the first time.
+    /// The delete horizon for a tombstone that is seen for the first time.
     pub horizon_ms: i64,
-    /// Asked while a large batch is read. If it says no, reading the batch fails.
+    /// Polled while a large batch is read. If it returns false, the read fails.
     pub wanted: &'a (dyn Fn() -> bool + Send + Sync),
 }
 
-/// What a batch becomes.
+/// A batch after filtering.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Left {
-    /// Empty if the batch goes as a whole.
+    /// Empty if the whole batch is removed.
     pub bytes: Bytes,
-    /// Of its newest record; -1 for none.
+    /// The timestamp of the newest record, or -1 if there is none.
     pub max_timestamp: i64,
     pub kept: u64,
     pub removed: u64,
 }
 
-/// True if a batch's records are what readers get: not of an aborted transaction, and not for brokers.
+/// Whether consumers see the batch's records: it is neither a control batch nor part of an aborted
+/// transaction.
 pub fn counts(header: &BatchHeader, aborted: &AbortedRanges) -> bool {
     let in_vain = || aborted.has(header.producer_id, header.base_offset);
     !(header.attributes.is_control() || header.attributes.is_transactional() && in_vain())
 }
 
 impl Judge<'_> {
-    /// Decides what stays of a batch. `max_timestamp` is the batch's, as far as it is known.
+    /// Filters a batch. `max_timestamp` is the batch's maximum timestamp, as far as it is known.
     ///
     /// # Errors
     /// If the batch cannot be read.
@@ -79,7 +82,7 @@ impl Judge<'_> {
         if header.base_offset >= self.mapped_to {
             return Ok(untouched(header.record_count));
         }
-        // The time until which tombstones stay is where the batch's first timestamp was.
+        // The delete horizon is stored in place of the batch's base timestamp.
         let expired = header.attributes.has_delete_horizon() && header.base_timestamp < self.now_ms;
         if header.attributes.is_control() {
             let left = match Marker::read(batch) {
@@ -146,7 +149,7 @@ impl Judge<'_> {
     }
 }
 
-/// Judges records whose keys come in pieces.
+/// Filters the records of a streamed batch, whose keys arrive in pieces.
 struct KeySieve<'a> {
     judge: &'a Judge<'a>,
     key: KeyHashing,

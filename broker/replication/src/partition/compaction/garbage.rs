@@ -27,7 +27,7 @@ pub struct GarbageError(#[from] RunError);
 /// The committed batches of a replica.
 #[derive(Debug, Default)]
 pub struct GarbageSurvey {
-    /// The leader epoch of the last batch, and the offset behind it.
+    /// The leader epoch and the end offset of the last batch.
     pub end: Option<(i32, i64)>,
     segments: Vec<SegmentUsage>,
 }

@@ -1,16 +1,14 @@
-//! The last offset of each key, in a table of fixed size.
+//! A fixed-size hash table from each key to its last offset, like Kafka's `OffsetMap`.
 //!
-//! Promise: the table never grows beyond the memory asked for at the start; a key that does not fit
-//! is refused. Keys are told apart by hashes of 128 bits. These depend on a secret of this process,
-//! so nobody can choose keys with equal hashes.
-//! Not here: which records go in.
+//! The table never grows: a key that does not fit is rejected. Keys are identified by 128-bit
+//! hashes with secret seeds, so a client cannot choose keys that collide.
 
 use std::hash::{DefaultHasher, Hasher};
 
 /// Kafka's own table takes 24 bytes a key, too.
 const SLOT_BYTES: usize = size_of::<Slot>();
 
-/// Beyond three quarters full, looking for a place takes long.
+/// Linear probing gets slow when the table is more than three quarters full.
 const FULL_QUARTERS: usize = 3;
 
 /// A smaller table would save less than a page of memory.
@@ -23,11 +21,10 @@ struct Slot {
     offset_and_one: i64,
 }
 
-/// Without the seeds nobody can choose two keys that have the same hash.
+/// The secret seeds prevent clients from choosing keys that collide.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyHasher(pub [u64; 2]);
 
-/// What a key is known by.
 pub type KeyHash = [u64; 2];
 
 impl KeyHasher {
@@ -60,7 +57,7 @@ impl KeyHashing {
     }
 }
 
-/// The key has no place in the map: it is full.
+/// The map has no space for another key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Full;
 
@@ -77,7 +74,7 @@ impl KeyMap {
         self.hasher
     }
 
-    /// Room for `keys`, if `bytes_max` allows it.
+    /// Sizes the table for `keys`, up to `bytes_max`.
     pub fn new(bytes_max: usize, keys: usize, hasher: KeyHasher) -> Self {
         let wanted = keys.saturating_mul(4).div_ceil(FULL_QUARTERS);
         let slots = wanted.clamp(SLOTS_MIN, (bytes_max / SLOT_BYTES).max(SLOTS_MIN));
@@ -92,11 +89,11 @@ impl KeyMap {
         self.slots.len() / 4 * FULL_QUARTERS
     }
 
-    /// Where a key is, or would be.
+    /// The slot that holds the key, or the empty slot where it belongs.
     fn place(&self, hash: KeyHash) -> usize {
         let slots = self.slots.len();
         let mut at = (hash[0] % slots as u64) as usize;
-        // It ends: a quarter of the slots is empty.
+        // The loop terminates, because a quarter of the slots is empty.
         while let Some(slot) = self.slots.get(at)
             && slot.offset_and_one != 0
             && slot.hash != hash
@@ -109,7 +106,7 @@ impl KeyMap {
     /// Keeps the larger offset of a key.
     ///
     /// # Errors
-    /// [`Full`] for a new key that has no room.
+    /// [`KeyMapFull`] if the key is new and does not fit.
     pub fn put(&mut self, hash: KeyHash, offset: i64) -> Result<(), Full> {
         let (at, full) = (self.place(hash), self.used >= self.capacity());
         let Some(slot) = self.slots.get_mut(at) else {

@@ -1,12 +1,16 @@
-//! Compaction keeps the last record of each key. This file decides which log is next, and how fast.
+//! Log compaction, which keeps the last record of each key. This file schedules it: which log is
+//! next, and how fast it runs.
 //!
-//! One log at a time, the one with most to gain first, on a thread of its own and below a rate.
-//! Each replica compacts for itself what it has applied: sealed segments below the high watermark,
-//! never the segment with the newest records, nor one that a coordinator has yet to replay. First the snapshot moves past these segments, so that
-//! they leave the Raft log: replicas that lack them are sent files, never what is left of an entry.
-//! For that reason a leader waits for a while if a live follower still lacks some of these entries.
-//! Invariant: a log whose compaction fails is reported and set aside for a while; the others go on.
-//! Not here: what of a batch stays (`filter`), one run over a log (`run`), files (storage).
+//! One log is compacted at a time, the dirtiest first, on a blocking thread and within a rate
+//! limit. Each replica compacts its own sealed segments below the high watermark. It never compacts
+//! the segment with the newest records, or one that a coordinator has yet to replay.
+//!
+//! The Raft snapshot first moves past those segments, so that they leave the Raft log: a replica
+//! that lacks them receives files, never a compacted entry. That is why a leader waits for a while
+//! if a live follower still lacks some of the entries.
+//!
+//! If a log's compaction fails, it is reported and retried later, and the other logs continue.
+//! `run` compacts one log, and `filter` decides which records of a batch are kept.
 
 #[cfg(test)]
 mod deletion_tests;
@@ -62,18 +66,18 @@ const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The settings of compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// How often logs are looked at.
+    /// The interval between checks for logs that are due.
     pub every: Duration,
     /// Memory for the keys of one log.
     pub map_bytes: usize,
-    /// Read and written together; 0: no limit.
+    /// The limit on reads and writes together, or 0 for none.
     pub bytes_per_second: u64,
-    /// Secret: whoever knew them could choose keys that have the same hash.
+    /// These must stay secret, or a client could choose keys that collide.
     pub hash_seeds: [u64; 2],
 }
 
-/// Compacts what is due, round after round, until it is dropped. If the settings change during a
-/// run, the run ends and keeps what it has done; the next one uses the new settings.
+/// Runs compaction rounds until it is dropped. If the settings change during a run, the run ends
+/// and keeps its progress, and the next one uses the new settings.
 pub fn keep(
     registry: Arc<Registry>,
     mut settings: watch::Receiver<Settings>,
@@ -132,16 +136,16 @@ fn key_of(partition: &Partition) -> Key {
     (partition.topic_id(), partition.index())
 }
 
-/// For whom a leader waits before entries leave the Raft log.
+/// Which members must have an entry before it leaves the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WaitFor {
-    /// For live members, which could still be sent the entries.
+    /// All live members, because they can still be sent the entries.
     Live,
     Nobody,
 }
 
-/// Partitions whose log is due, each with its dirty part, the dirtiest first. `waiting`: since when
-/// a log waits for a follower.
+/// The partitions that are due for compaction with their dirty ranges, the dirtiest first.
+/// `waiting` records since when each log has waited for a follower.
 fn due(
     registry: &Registry,
     waiting: &mut HashMap<Key, Instant>,
@@ -226,7 +230,7 @@ impl LogCleaner {
         })
     }
 
-    /// What there is to compact, if the topic is compacted.
+    /// The range that can be compacted, if the topic is compacted.
     fn dirt(&self, wait_for: WaitFor, now_ms: i64) -> Option<Dirt> {
         let rules = self.rules()?;
         // Records in the bucket would outlive their tombstones.
@@ -235,7 +239,7 @@ impl LogCleaner {
         }
         let bounds = self.replica.log.bounds();
         let limits = plan::Limits {
-            // What is open may still be aborted.
+            // An open transaction may still be aborted.
             offset: (self.replica.offsets().last_stable)
                 .min(self.replica.progress.cursors.compaction_limit()),
             index: self
@@ -290,8 +294,8 @@ impl LogCleaner {
         })
     }
 
-    /// The aborted transactions of a dirty part, or of as much of it as fits into the memory for keys. The part ends with a
-    /// segment.
+    /// Finds the aborted transactions of a dirty range. If they do not fit into `map_bytes`,
+    /// shortens the range to an earlier segment boundary. Returns the range's end too.
     async fn aborted_in(
         &self,
         dirt: &Dirt,
@@ -316,7 +320,7 @@ impl LogCleaner {
         }
     }
 
-    /// Compacts the log once, for as long as it is `wanted`. Blocks on the disk, and waits in between.
+    /// Compacts the log once, while `should_continue` returns true. Blocks on the disk.
     ///
     /// A run whose segments are deleted under it counts as stopped, not as failed: the next round plans it again.
     async fn compact(
@@ -393,13 +397,13 @@ impl LogCleaner {
     }
 }
 
-/// Whether the work is still wanted.
+/// Returns false when the work should stop.
 type Wanted<'a> = &'a (dyn Fn() -> bool + Send + Sync);
 
-/// The longest sleep between two looks at whether the work is still wanted.
+/// The longest sleep between two checks of whether the work should stop.
 const NAP: Duration = Duration::from_millis(200);
 
-/// A rate for work that may sleep.
+/// Limits the bytes per second of a rewrite by sleeping.
 struct Pace {
     bytes_per_second: u64,
     begun: Instant,
@@ -415,7 +419,8 @@ impl Pace {
         }
     }
 
-    /// How long it takes at the rate until this much more may be done.
+    /// Adds `bytes` to the total, and returns the time after the start at which they may be
+    /// processed.
     fn due_at(&self, bytes: u64) -> Duration {
         let total = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         match self.bytes_per_second {

@@ -1,9 +1,8 @@
-//! Which segments of a log are to be compacted, and whether it is time. Pure: segments, rules and a time.
+//! Decides which segments of a log to compact, and whether compaction is due. The code is pure.
 //!
-//! Compacted segments carry a mark, so no other file has to say how far compaction came: the log is
-//! clean up to the first segment without the mark. Everything after that is dirty, up to where
-//! compaction may go.
-//! Source: Kafka's `LogCleanerManager` for when a log is due.
+//! Compacted segments are marked as clean, so no checkpoint file is needed. The log is clean up to
+//! the first segment without the mark, and dirty from there up to the limits. The rule for when a
+//! log is due follows Kafka's `LogCleanerManager`.
 //!
 //! The segment that holds the newest records is never compacted, nor what follows it.
 
@@ -21,7 +20,7 @@ pub struct Rules {
     pub lag_max_ms: i64,
 }
 
-/// What there is to compact.
+/// The dirty segments that may be compacted.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Dirt {
     /// Where the first dirty segment begins.
@@ -40,11 +39,11 @@ pub struct Dirt {
 pub struct Limits {
     /// Records below it are committed.
     pub offset: i64,
-    /// Entries up to it need not be sent to anybody any more.
+    /// Entries up to this index need not be sent to any replica.
     pub index: u64,
 }
 
-/// What of a log's segments may be compacted now. `None` if nothing is dirty.
+/// The range of a log that may be compacted now. `None` if nothing is dirty.
 pub fn dirt(segments: &[SegmentInfo], limits: &Limits, rules: &Rules, now_ms: i64) -> Option<Dirt> {
     let newest = segments
         .iter()
@@ -73,14 +72,15 @@ pub fn dirt(segments: &[SegmentInfo], limits: &Limits, rules: &Rules, now_ms: i6
     })
 }
 
-/// A segment without any timestamp is of unknown age: where age counts, it stays.
+/// A segment without timestamps has an unknown age, so it is not compacted if there is a minimum
+/// lag.
 fn may_change(segment: &SegmentInfo, rules: &Rules, now_ms: i64) -> bool {
     rules.lag_min_ms == 0
         || (segment.max_timestamp >= 0
             && now_ms.saturating_sub(segment.max_timestamp) >= rules.lag_min_ms)
 }
 
-/// Neighbours that fit into one segment together, so that small ones do not pile up.
+/// Groups adjacent segments that fit into one, so that small segments do not accumulate.
 pub fn groups(segments: &[SegmentInfo], segment_bytes_max: u64) -> Vec<Range<usize>> {
     let mut groups: Vec<Range<usize>> = Vec::new();
     let mut bytes = 0u64;

@@ -1,10 +1,9 @@
 //! One compaction of one log. It maps the keys of the dirty part, rewrites everything below without
 //! the records that those keys supersede, and goes on from where the map was full.
 //!
-//! Promise: every segment is replaced as a whole or not at all, oldest first, and marked when it is clean; a
-//! run that is stopped or fails leaves what it has done, and the next one goes on from there.
-//! Blocks on the disk, and waits for the rate and for what it wrote to be durable: runs on a thread of its own.
-//! Not here: when it is time (`plan`), what of a batch stays (`filter`), files (storage).
+//! Segments are replaced atomically, oldest first, and marked when they are clean. A run that stops
+//! or fails keeps its progress, and the next one continues from there. A run blocks on the disk, so
+//! it needs a thread of its own.
 
 use super::filter::{Judge, Left, counts};
 use super::keys::{Full, KeyHasher, KeyMap};
@@ -41,7 +40,7 @@ pub enum RunError {
     Stopped,
 }
 
-/// What a run is given.
+/// The inputs of one compaction run.
 pub struct Task<'a> {
     pub log: &'a Log,
     /// Where the dirty part begins and ends.
@@ -50,15 +49,16 @@ pub struct Task<'a> {
     pub segment_bytes: u64,
     pub map_bytes: usize,
     pub hasher: KeyHasher,
-    /// See [`Judge`].
+    /// See [`BatchFilter`].
     pub now_ms: i64,
     pub horizon_ms: i64,
     pub remembered: &'a (dyn Fn() -> HashSet<i64> + Send + Sync),
     pub aborted: &'a AbortedRanges,
-    /// Called with a number of bytes before they are read or written. Waits as long as the rate
-    /// says; false means stop.
+    /// Called with a number of bytes before they are read or written. Waits for the rate limit, and
+    /// returns false if the run must stop.
     pub pace: &'a (dyn Fn(u64) -> BoxFuture<'a, bool> + Send + Sync),
-    /// The same without a wait, asked while a batch takes long.
+    /// Returns false if the run must stop. It does not wait, and is polled while a large batch is
+    /// read.
     pub wanted: &'a (dyn Fn() -> bool + Send + Sync),
 }
 
@@ -75,10 +75,10 @@ pub struct Done {
 }
 
 impl Task<'_> {
-    /// Runs to the end, or until it is told to stop; `done` counts what was done either way.
+    /// Runs to the end, or until it is stopped. `stats` counts the completed work either way.
     ///
     /// # Errors
-    /// What stopped it.
+    /// If the run is stopped, or a segment cannot be read or replaced.
     pub async fn run(&self, done: &mut Done) -> Result<(), RunError> {
         let mut from = self.from;
         while from < self.to {
@@ -195,7 +195,8 @@ impl Task<'_> {
                 done.bytes_read += batch.len() as u64;
                 let left = left_of(&judge, &row, &batch);
                 let left = left.map_err(|e| self.broken(&row, e))?;
-                // A row without bytes goes, too: a control entry's, or one that an older version left.
+                // An empty entry is dropped too. It belongs to a control entry, or was left by an
+                // older version.
                 changed |= left.bytes != batch || left.bytes.is_empty();
                 kept += left.kept;
                 removed += left.removed;
@@ -218,7 +219,7 @@ impl Task<'_> {
         Ok(())
     }
 
-    /// A batch that was not read to its end because the run was stopped is not broken.
+    /// A batch whose read was cut short by a stop is not damaged.
     fn broken(&self, row: &Row, source: RetainError) -> RunError {
         match (self.wanted)() {
             true => RunError::Batch {
@@ -256,7 +257,7 @@ fn left_of(judge: &Judge<'_>, row: &Row, batch: &Bytes) -> Result<Left, RetainEr
     }
 }
 
-/// Maps the keys of a batch. Returns the offset of the first record that has no room.
+/// Adds a batch's keys to the map. Returns the offset of the first record that does not fit.
 fn take_keys(
     keys: &mut KeyMap,
     batch: &Bytes,

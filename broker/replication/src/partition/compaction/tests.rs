@@ -1,6 +1,6 @@
-//! Keyed records, tombstones and compactions on a simulated disk, beside a list of what was written: whatever
-//! happens, a reader from the start meets the last record of every key, no record that was never written, and
-//! each at its own offset.
+//! Compacts keyed records and tombstones on a simulated disk, and compares the log with a model.
+//! After any fault, a reader from the start finds the last record of every key, each record at its
+//! own offset, and no record that was never written.
 
 use super::keys::KeyHasher;
 use super::run::{Done, RunError, Task};
@@ -137,7 +137,7 @@ impl Written {
         runtime.block_on(task.run(&mut done)).map(|()| done)
     }
 
-    /// Reads all there is and compares. Returns how many records are left.
+    /// Reads the whole log and compares it with the model. Returns how many records are left.
     fn check(&self, log: &Log, when: &str) -> usize {
         let bounds = log.bounds();
         let end = self.records.keys().next_back().map_or(0, |last| last + 1);
@@ -345,7 +345,7 @@ fn whoever_reads_while_a_segment_is_replaced_reads_on() {
     assert!(log.fenced().is_none());
 }
 
-/// Compaction with the power gone at the n-th change of the disk; then again with none.
+/// Cuts the power at the n-th write of a compaction, and then compacts again without faults.
 #[test]
 fn power_may_go_at_any_step_of_a_compaction() {
     let mut finished = false;
@@ -396,7 +396,8 @@ fn random_lives_lose_no_key_and_raise_none() {
             if !written.records.is_empty() {
                 written.check(&log, &when);
             }
-            // What was in flight when power went may be there all the same: it was never acknowledged.
+            // A write that was in flight at the power loss may have survived, although it was never
+            // acknowledged.
             assert_eq!(
                 log.bounds().end_offset,
                 written.records.len() as i64,

@@ -25,7 +25,7 @@ async fn compact(partition: &Arc<Partition>, now_ms: i64) {
     done.unwrap();
 }
 
-/// Batches that are there, whoever reads: all, and markers.
+/// The number of stored batches, and how many of them are markers.
 async fn batches_of(partition: &Partition) -> (usize, usize) {
     let end = partition.offsets().high_watermark;
     let (slices, _) = partition.reader().slices(0, end, usize::MAX).await.unwrap();

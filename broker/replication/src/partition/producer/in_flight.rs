@@ -50,7 +50,7 @@ impl InFlightBatches {
         }
     }
 
-    /// Adds a proposed batch. `refusal` is set if Raft rejects the proposal.
+    /// Adds a proposed batch. `status` tells later whether Raft has rejected or applied it.
     pub fn insert(&mut self, sequence: BatchSequence, refusal: Refusal) {
         self.last_proposed += 1;
         let batches = self.by_id.entry(sequence.producer_id).or_default();

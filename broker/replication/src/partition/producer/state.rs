@@ -90,9 +90,10 @@ pub struct ProducerStates {
 pub struct ActiveProducer {
     pub id: i64,
     pub epoch: i16,
-    /// Of its last record; -1 if it has written none in this epoch.
+    /// The sequence of its last record, or -1 if it has written none in this epoch.
     pub last_sequence: i32,
-    /// The latest of its last batch, or when it got this epoch, in milliseconds since the epoch.
+    /// The maximum timestamp of its last batch, or else the time at which it got this epoch, in
+    /// Unix milliseconds.
     pub last_timestamp: i64,
 }
 
@@ -117,13 +118,13 @@ impl ProducerStates {
         self.by_id.len()
     }
 
-    /// First offsets of the batches by which a repeated one is recognised.
+    /// The base offsets of the batches that are kept to recognize retries.
     pub fn remembered(&self) -> HashSet<i64> {
         let batches = self.by_id.values().flat_map(|p| &p.batches);
         batches.map(|m| m.base_offset).collect()
     }
 
-    /// A committed batch is in the log.
+    /// Records a committed batch.
     pub fn record(
         &mut self,
         sequence: BatchSequence,
@@ -214,8 +215,9 @@ impl ProducerStates {
         self.by_id.contains_key(&producer_id)
     }
 
-    /// What was known before the offset `end`: for a snapshot whose later entries will be applied again. More may have been
-    /// written since than is remembered, so `stays` says who was known for certain.
+    /// The state before offset `end`, for a snapshot whose later entries will be applied again. A
+    /// producer's remembered batches may all be later than `end`, so `stays` selects the producers
+    /// that certainly existed before it.
     pub fn rewind_to(mut self, end: i64, stays: impl Fn(i64) -> bool) -> Self {
         self.retain_states(|id, p| {
             let was_only_fenced = p.batches.is_empty();

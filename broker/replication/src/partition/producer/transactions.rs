@@ -1,7 +1,7 @@
-//! Who has a transaction open in a partition, and where it began. Pure.
+//! The open transactions of a partition and their first offsets. The code is pure.
 //!
-//! Part of the replicated state, as readers of committed data must stop at the first one. What became of those that have
-//! ended is not kept here: the log says it (see `read::outcomes`).
+//! They are part of the replicated state, because `read_committed` consumers must stop at the first
+//! one. The outcomes of completed transactions are read from the log (see `read::outcomes`).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::{BTreeSet, HashMap};
@@ -9,12 +9,12 @@ use std::collections::{BTreeSet, HashMap};
 /// The encoded size of one producer.
 const ENTRY_BYTES: usize = 20;
 
-/// What is known of a producer that has written in transactions.
+/// The transaction state of one producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerTransaction {
-    /// Where its open transaction began.
+    /// The first offset of its open transaction.
     pub first_offset: Option<i64>,
-    /// Which leader of the coordinator's partition has ended its last one; -1 if none has.
+    /// The coordinator epoch of its last marker, or -1 if it has none.
     pub coordinator_epoch: i32,
 }
 
@@ -28,12 +28,13 @@ impl ProducerTransaction {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TransactionStates {
     by_producer: HashMap<i64, ProducerTransaction>,
-    /// Where the open ones began.
+    /// The first offsets of the open transactions.
     open: BTreeSet<i64>,
-    /// There was ever one. The log may have its records long after its producer was forgotten.
+    /// Whether the partition has ever had a transaction. Its records can outlive the producer's
+    /// state.
     any: bool,
-    /// In a snapshot: what has ended before this offset is not known to be open any more, whatever the log shows so far.
-    /// 0 if the log has all that counts.
+    /// After a snapshot, the set of open transactions is complete only once the log is applied up
+    /// to this offset: the snapshot omits those that ended before it. 0 if the set is complete.
     counts_from: i64,
 }
 
@@ -46,13 +47,13 @@ impl TransactionStates {
         }
     }
 
-    /// Whether there was ever one.
+    /// Whether the partition has ever had a transaction.
     pub fn any(&self) -> bool {
         self.any
     }
 
-    /// Nothing from here on is decided, for a log that is applied up to an offset. Who has not come as far as a snapshot's
-    /// state knows of no offset that is.
+    /// The first unstable offset, for a log that is applied up to `applied`. It is 0 while the set
+    /// of open transactions is incomplete.
     pub fn first_open(&self, applied: i64) -> Option<i64> {
         let is_behind = applied < self.counts_from;
         let first = self.open.first().copied();
@@ -70,13 +71,13 @@ impl TransactionStates {
         self.of(producer_id).first_offset.is_some()
     }
 
-    /// Who has one open, and where it began.
+    /// The producer ID and first offset of each open transaction.
     pub fn open(&self) -> impl Iterator<Item = (i64, i64)> {
         let all = self.by_producer.iter();
         all.filter_map(|(id, writer)| Some((*id, writer.first_offset?)))
     }
 
-    /// A record of a transaction is in the log. The first one begins it.
+    /// Records a transactional batch. The first one opens the transaction.
     pub fn wrote(&mut self, producer_id: i64, offset: i64) {
         self.any = true;
         let writer = self
@@ -91,7 +92,8 @@ impl TransactionStates {
         self.check_invariants(Some(producer_id));
     }
 
-    /// The end of a transaction is in the log. If none is open, it was said twice, or there were no records here.
+    /// Records a marker. No transaction is open if the marker is a repeat, or the transaction wrote
+    /// nothing to this partition.
     pub fn ended(&mut self, producer_id: i64, coordinator_epoch: i32) {
         self.any = true;
         let writer = self
@@ -106,7 +108,7 @@ impl TransactionStates {
         self.check_invariants(Some(producer_id));
     }
 
-    /// Forgets who is not known any more, unless a transaction is open.
+    /// Forgets the producers that are no longer known, unless they have an open transaction.
     pub fn retain(&mut self, is_known: impl Fn(i64) -> bool) {
         self.by_producer
             .retain(|id, writer| writer.first_offset.is_some() || is_known(*id));
@@ -123,13 +125,14 @@ impl TransactionStates {
         self.check_invariants(Some(producer_id));
     }
 
-    /// Nothing will come that a snapshot's state has foreseen and the log does not have.
+    /// Treats the set of open transactions as complete, because the entries that a snapshot
+    /// anticipated will not arrive any more.
     pub fn count_from_now(&mut self) {
         self.counts_from = 0;
     }
 
-    /// For a snapshot whose entries from `end` on will be applied again, up to what is applied now. Which ones were open
-    /// at `end` and have ended since is not known any more.
+    /// The state for a snapshot whose entries from `end` up to `applied` will be applied again. It
+    /// lacks the transactions that were open at `end` and have ended since.
     pub fn as_of(&self, end: i64, applied: i64) -> Self {
         let mut then = self.clone();
         then.counts_from = then.counts_from.max(applied);
@@ -222,7 +225,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Whoever begins with a snapshot knows the same as the others once it has what came after it.
+        /// A replica that starts from a snapshot has the same state as the others once it has
+        /// applied the later entries.
         #[test]
         fn what_is_applied_again_ends_the_same(events in prop::collection::vec((0..4_i64, 0..3_i32), 1..40), cut in 0..40_i64) {
             let apply = |t: &mut TransactionStates, from: i64| {

@@ -1,11 +1,12 @@
-//! Reading what was committed in transactions, and nothing that was aborted or is open.
+//! `read_committed` reads: stops at open transactions, and reports aborted ones.
 //!
 //! The outcome of a transaction is read from its marker in the log, so no list of aborted transactions has to be stored,
 //! replicated or truncated. Markers beyond the fetched batches are found by their size in the segment index, in one pass for
 //! all producers of a fetch, and are cached for all readers (`marker_index`).
 //!
-//! Promise: a reader of committed data gets no record of a transaction whose end is not committed, whatever the last stable
-//! offset says: a replica that begins with a snapshot knows less than its log will.
+//! A consumer gets no record of a transaction whose marker is not committed, even below the last
+//! stable offset. That offset alone is not enough, because a replica that starts from a snapshot
+//! may not know all open transactions yet.
 
 use super::marker_index::{LOOKUP_PRODUCERS_MAX, Lookup};
 use super::outcomes::{
@@ -27,7 +28,8 @@ const SCAN_BATCHES_MAX: usize = 4_096;
 /// Markers at most this far apart are fetched with one read.
 const READ_GAP_BYTES_MAX: usize = 4_096;
 
-/// The work that one fetch may spend on scanning, in index rows. The next fetch continues from there.
+/// The work that one fetch may spend on scanning, in index entries. The next fetch continues from
+/// there.
 const SCAN_BUDGET: usize = 2_000_000;
 
 /// What one read of the log counts against that budget.
@@ -63,8 +65,8 @@ fn candidate_ranges(rows: &[Row]) -> Vec<Range<i64>> {
 }
 
 impl LogReader {
-    /// Of whole batches that end before `next_offset`: those that readers of committed data may have, up to the first
-    /// that is not decided below the high watermark.
+    /// Takes whole batches that end before `next_offset`, and cuts them off at the first batch
+    /// whose transaction has no known marker below the high watermark.
     pub(super) async fn stable_batches(
         &self,
         slices: Vec<Bytes>,
@@ -75,7 +77,7 @@ impl LogReader {
             return Ok(StableBatches::all(slices, Vec::new()));
         }
         let parts = parts(&slices)?;
-        // From the end, as a transaction's end lies behind its records.
+        // Iterate backwards, because a marker follows its transaction's records.
         let mut ends = KnownOutcomes::default();
         let outcome = |part: &TransactionalBatch| {
             if let Some(commits) = part.ends {
@@ -163,8 +165,9 @@ impl LogReader {
         Ok(lookup)
     }
 
-    /// The aborted transactions that may have batches between two offsets, if there are not too many. Nothing below the
-    /// first offset belongs to one, and all that lies below the second one is decided.
+    /// The aborted transactions that may have batches in `from..to`, or `None` if tracking them
+    /// takes more than `max` entries. No batch below `from` may be transactional, and all
+    /// transactions below `to` must be complete.
     pub(crate) async fn aborted_between(
         &self,
         from: i64,
@@ -175,14 +178,15 @@ impl LogReader {
         if !self.replica.progress.has_transactions() {
             return Ok(Some(aborted));
         }
-        // No marker is half applied then: it frees the last stable offset before it counts as committed.
+        // Under the state machine's lock no marker is half applied. A marker releases the last
+        // stable offset before it advances the high watermark.
         let limit = self
             .replica
             .raft
             .with_owner(|_| self.replica.offsets().high_watermark);
         let (mut last, mut count): (HashMap<i64, i64>, usize) = (HashMap::new(), 0);
-        // Behind the second offset only a producer's first marker says something. These take little memory and are not
-        // counted: there would be no fewer of them if less was asked for.
+        // Beyond `to`, only each producer's first marker matters. These take little memory and are
+        // not counted, because a shorter range would not reduce their number.
         let mut over = HashSet::new();
         let mut looked = from;
         while looked < limit {

@@ -1,4 +1,5 @@
-//! From a time to an offset: the segment index finds the batch, the batch's records find the record.
+//! Finds the offset for a timestamp. The segment index locates the batch, whose records are then
+//! searched.
 
 use super::batches::one_piece;
 use super::remote::TimeQuery;
@@ -19,8 +20,8 @@ const SHORT_SEARCH_BYTES_MAX: usize = 64 << 20;
 /// consumers decide how many come.
 static LONG_SEARCH: Semaphore = Semaphore::const_new(1);
 
-/// The time limit of a long search, with the wait for its turn. Clients wait that long for an
-/// answer.
+/// The timeout of a long search, including the wait for its permit. Clients wait that long for a
+/// response.
 const LONG_SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,8 +105,8 @@ impl LogReader {
             let is_later =
                 |found: &TimeOffset| best.is_none_or(|best| found.timestamp > best.timestamp);
             best = found.filter(is_later).or(best);
-            // A row tells the latest time of its batch; the record that has it may lie below the log's
-            // start, and then a later batch has the answer.
+            // The index entry has the batch's maximum timestamp. The record with that timestamp may
+            // lie below the log start offset, and then the result is in a later batch.
             let is_final = match query {
                 TimeQuery::At(_) => found.is_some(),
                 TimeQuery::MaxTimestamp => row.base_offset >= offsets.log_start,
@@ -117,7 +118,8 @@ impl LogReader {
         }
     }
 
-    /// Finds the record in its batch. A compressed one may inflate a lot, so not on a runtime's thread.
+    /// Finds the record in its batch. This runs on the blocking pool, because decompression can
+    /// take long.
     async fn look_into(
         &self,
         row: Row,
@@ -137,7 +139,7 @@ impl LogReader {
     }
 }
 
-/// What is looked for in a batch.
+/// A timestamp search within one batch.
 #[derive(Debug, Clone, Copy)]
 struct Search {
     base_offset: i64,
@@ -166,8 +168,7 @@ impl Search {
         })
     }
 
-    /// Stops when nobody waits for it any more, or when more than `bytes_max` came out of the
-    /// batch.
+    /// Stops when the caller is gone, or after `bytes_max` decompressed bytes.
     async fn run(
         self,
         slices: Vec<Bytes>,
@@ -182,7 +183,7 @@ impl Search {
         found.map_err(|_| ReadError::Interrupted)
     }
 
-    /// The first record late enough; of the largest timestamp, the first that has it.
+    /// Finds the first record at or after the time, or the first one with the maximum timestamp.
     fn find(
         &self,
         batch: &[u8],

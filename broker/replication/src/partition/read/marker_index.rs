@@ -4,9 +4,8 @@
 //! producer with the same outcome share one entry, so the size follows the number of producers and aborts, not of
 //! transactions.
 //!
-//! Invariant: only the committed log is indexed, so entries never become wrong. Eviction only costs another scan.
-//! Bounds: [`Limits`]; under 2 MB per partition.
-//! Not here: reading the log (`committed`).
+//! Only the committed log is indexed, so entries never become wrong, and an eviction only costs
+//! another scan. [`Limits`] keeps the index under 2 MB per partition. `committed` reads the log.
 
 use super::outcomes::StoredMarker;
 use std::collections::{BTreeMap, HashMap};

@@ -235,7 +235,8 @@ impl LogReader {
         Ok(())
     }
 
-    /// The end offset of a recent entry. A lower bound for an older one, whose index row would have to be read from the disk.
+    /// The end offset of a recent entry. For an older one, whose index entry would have to be read
+    /// from the disk, a lower bound.
     pub fn end_of_entry(&self, index: u64) -> Option<i64> {
         let log = &self.replica.log;
         let bounds = log.bounds();
@@ -557,7 +558,7 @@ impl LogReader {
     }
 }
 
-/// [`Log::row_at_offset`], on a blocking thread unless the index is in memory.
+/// Looks up the index entry of an offset, on a blocking thread unless the index is in memory.
 pub(super) async fn load_row(log: &Log, offset: i64) -> Option<Row> {
     if log.can_plan_without_io(offset, 0) {
         return log.row_at_offset(offset);

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use logd_proto::record_batch::{BatchHeader, HEADER_BYTES};
 use logd_storage::{Log, Row};
 
-/// One search reads at most so many index entries,
+/// The most index entries that one search reads.
 const ENTRIES_MAX: usize = 1_000_000;
-/// and so many bytes of batches whose index entries match.
+/// The most bytes that one search reads of batches whose index entries match.
 const BYTES_MAX: usize = 256 << 20;
 
 /// A search holds a read thread for fewer index entries than this, and can be cancelled between such steps.

@@ -16,12 +16,13 @@ pub struct StoredMarker {
 /// The aborted transactions of a part of the log.
 #[derive(Debug, Default)]
 pub struct AbortedRanges {
-    /// For each producer, in order: the markers before and at the end of one.
+    /// For each producer, in order: the offsets of the marker before an aborted transaction and of
+    /// its abort marker.
     by_producer: HashMap<i64, Vec<(i64, i64)>>,
 }
 
 impl AbortedRanges {
-    /// A transaction was aborted that began behind the marker `before`.
+    /// Adds an aborted transaction that began after the marker at offset `before`.
     pub fn add(&mut self, before: i64, end: &StoredMarker) {
         let all = self.by_producer.entry(end.producer_id).or_default();
         all.push((before, end.offset));
@@ -51,7 +52,7 @@ pub struct TransactionalBatch {
     pub base_offset: i64,
     /// Where it begins among the bytes that were read.
     pub position: usize,
-    /// Of a marker: whether it commits.
+    /// For a marker, whether it commits.
     pub ends: Option<bool>,
 }
 
@@ -65,7 +66,8 @@ impl TransactionalBatch {
     }
 }
 
-/// How producers' transactions end, learnt from the end of the log on. Most batches lie beside one of the same producer.
+/// The outcome of each producer's next marker, collected while iterating backwards. The latest is
+/// cached, because adjacent batches mostly have the same producer.
 #[derive(Debug, Default)]
 pub struct KnownOutcomes {
     latest: Option<(i64, bool)>,
@@ -88,13 +90,13 @@ impl KnownOutcomes {
     }
 }
 
-/// What readers of committed data may have.
+/// The batches that a `read_committed` consumer may receive.
 #[derive(Debug)]
 pub struct StableBatches {
     pub slices: Vec<Bytes>,
     /// The aborted transactions among them.
     pub aborted: Vec<AbortedTransaction>,
-    /// There may be more at once.
+    /// Another read may return more batches immediately.
     pub more: bool,
 }
 
@@ -108,7 +110,8 @@ impl StableBatches {
     }
 }
 
-/// Copies a range out of slices that follow each other, as far as they go: a damaged batch may say any length.
+/// Copies a range out of consecutive slices, up to their end: a damaged batch may declare any
+/// length.
 fn copied(slices: &[Bytes], position: usize, length: usize) -> Bytes {
     let (mut skip, mut out) = (position, BytesMut::new());
     for slice in slices {
@@ -134,10 +137,10 @@ pub fn cut(slices: Vec<Bytes>, length: usize) -> Vec<Bytes> {
     taken.take_while(|slice| !slice.is_empty()).collect()
 }
 
-/// What of these whole batches belongs to transactions.
+/// Finds the transactional batches and markers among whole batches.
 ///
 /// # Errors
-/// If they are no batches, or a marker does not match its checksum.
+/// If the bytes are not valid batches, or a marker does not match its checksum.
 pub fn parts(slices: &[Bytes]) -> Result<Vec<TransactionalBatch>, BatchError> {
     let bytes: usize = slices.iter().map(Bytes::len).sum();
     let (mut parts, mut position) = (Vec::new(), 0);
@@ -167,7 +170,7 @@ pub fn parts(slices: &[Bytes]) -> Result<Vec<TransactionalBatch>, BatchError> {
             let marker = whole.and_then(Marker::as_written);
             marker.or_else(|| Marker::read(&joined(header.size())))
         });
-        // Other control batches are about something else.
+        // Control batches that are not markers do not affect transactions.
         if flags.is_transactional() && marker != Some(None) {
             parts.push(TransactionalBatch {
                 producer_id: header.producer_id,

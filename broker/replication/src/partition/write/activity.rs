@@ -84,7 +84,8 @@ impl WriteActivity {
 #[derive(Debug, Clone, Copy)]
 pub enum WriteStage {
     Queued,
-    /// It may be committed already: its connection looks only when it is done with the next request.
+    /// The write may be committed already: its connection polls it only after it has started the
+    /// next request.
     Proposed,
 }
 

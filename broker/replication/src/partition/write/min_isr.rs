@@ -100,8 +100,8 @@ impl LogWriter {
     }
 }
 
-/// A replica that has this entry has the batch. `None` only if the batch was deleted: if its index row is not in memory,
-/// the whole log is required.
+/// The Raft index that a replica needs in order to have the batch, or `None` if the batch was
+/// deleted. If its index entry is not in memory, the whole log is required.
 fn index_to_replicate(log: &Log, base_offset: i64) -> Option<u64> {
     if log.can_plan_without_io(base_offset, 0)
         && let Some(row) = log.row_at_offset(base_offset)

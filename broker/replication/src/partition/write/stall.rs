@@ -20,7 +20,8 @@ pub struct WriteProgress {
     pub next_batch_bytes: u32,
 }
 
-/// The last lookup of an uncommitted batch. Its index row may leave memory while it is replicated.
+/// The last lookup of an uncommitted batch. Its index entry may leave memory while it is
+/// replicated.
 #[derive(Default)]
 pub(super) enum BatchSizeLookup {
     #[default]
@@ -67,7 +68,8 @@ impl LogWriter {
         }
     }
 
-    /// The stall detector must not wait for a disk that may be the cause. A cold row is loaded for its next visit.
+    /// The stall detector must not wait for a disk that may be the cause. An index entry that is
+    /// not in memory is loaded for its next visit.
     fn batch_bytes(self: &Arc<Self>, term: u64, offset: i64) -> u32 {
         let mut lookup = self.next_batch.lock();
         match *lookup {

@@ -24,7 +24,7 @@ pub(in crate::raft) const UNLIMITED_CREDIT: u64 = u64::MAX;
 /// The credit that a long copy asks for at once, and so sends in each round trip.
 const CREDIT_AHEAD_BYTES: u64 = 4 << 20;
 
-/// How often a throttled copy checks that it is still wanted. It keeps its credit for no longer.
+/// How often a throttled copy checks that it is still needed. It keeps its credit for no longer.
 const THROTTLE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, thiserror::Error)]
@@ -170,7 +170,8 @@ impl<'a> CatchUpSender<'a> {
 
     /// Waits for credit of `min_bytes` or more. `final_bytes` is all that is left to send, if that is known.
     ///
-    /// The wait lasts while the receiver responds that other copies come first, and this one is still wanted.
+    /// The wait lasts while the receiver responds that other copies come first, and this one is
+    /// still needed.
     pub async fn credit(
         &mut self,
         min_bytes: u64,

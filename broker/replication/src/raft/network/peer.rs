@@ -28,13 +28,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long an append may take before it is sent again, to a peer that is there.
+/// How long an append to a connected peer may take before it is sent again.
 pub(super) const APPEND_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The deadline of an append that follows a late one.
 const LATE_APPEND_DEADLINE: Duration = Duration::from_secs(30);
 
-/// How long a snapshot's state, or a piece of its files, may take: it is small, but its disk may be slow.
+/// The timeout for a snapshot's state, or for a chunk of its files. Both are small, but the disk
+/// may be slow.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The pauses between a new group's first vote requests to a replica that is not open yet.
@@ -104,9 +105,9 @@ impl Peer {
         follows: bool,
     ) -> Result<Prepared, RPCError<TypeConfig>> {
         let together = self.link.transport.together_bytes_max();
-        // A read of the log ends with the first long entry. So only the last one goes ahead, and a
-        // peer keeps one at a time. The pieces follow the previous long entry's append in the bulk lane. If they
-        // overtook it, that append would be refused.
+        // A read of the log ends with the first long entry, so only the last entry is sent ahead,
+        // and a peer keeps one at a time. The chunks follow the previous long entry's append in the
+        // bulk lane. If they overtook it, that append would be refused.
         let is_long = |e: &rpc::Entry| e.body.len() > together;
         if !request.entries.last().is_some_and(is_long) {
             return Ok(Prepared::Whole(request));
@@ -256,15 +257,15 @@ impl Peer {
     }
 }
 
-/// An append that is ready to go, or that a probe has made unnecessary.
+/// An append that is ready to send, or that a probe has made unnecessary.
 pub(super) enum Prepared {
     Whole(rpc::AppendRequest),
-    /// What the replica would answer.
+    /// The response that the replica would give.
     Answered(AppendResult),
 }
 
-/// Whether an append follows an entry below the last purged one: the log cannot go on from there.
-/// The caller's error ends the pipeline, and openraft's next orders are heard.
+/// Whether an append follows an entry below the last purged one, so that the log cannot continue
+/// from there. The caller's error ends the pipeline, and openraft then issues new instructions.
 fn is_outdated(previous: Option<&LogId>, purged: Option<EntryId>) -> bool {
     purged.is_some_and(|purged| previous.is_none_or(|id| id.index() < purged.index))
 }

@@ -1,4 +1,4 @@
-//! Each mistake alone in a cluster that is otherwise well.
+//! Tests each mistake on its own, in a cluster that is otherwise healthy.
 
 use super::super::facts::Kafka;
 use super::*;
@@ -50,7 +50,7 @@ fn well() -> Facts {
     }
 }
 
-/// What is found after a change, without what is in order.
+/// Applies a change to healthy facts, and returns the findings that are not ok.
 fn found(change: impl FnOnce(&mut Facts)) -> Vec<(&'static str, State, String)> {
     let mut facts = well();
     change(&mut facts);

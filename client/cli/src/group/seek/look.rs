@@ -1,4 +1,5 @@
-//! Finds out what a plan is made of: which partitions are meant, what they hold, and where the group is.
+//! Fetches the inputs of a seek plan: the selected partitions, their log offsets, and the group's
+//! committed offsets.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use super::saved::Offsets;
 
 type Partitions = BTreeSet<(String, i32)>;
 
-/// Where all partitions go alike, or where each goes.
+/// One destination for all partitions, or an offset for each.
 pub enum Target {
     Alike(Destination),
     Each(Offsets),
@@ -25,7 +26,7 @@ impl Target {
     fn of(&self, key: &(String, i32), since: &Offsets) -> ResetTarget {
         match self {
             Target::Alike(destination) => ResetTarget::new(*destination, since.get(key).copied()),
-            // Only partitions with an offset are looked at.
+            // Only partitions that have an offset are selected, so the default is never used.
             Target::Each(offsets) => offsets
                 .get(key)
                 .map_or(ResetTarget::By(0), |at| ResetTarget::At(*at)),
@@ -39,7 +40,7 @@ pub async fn committed(admin: &Admin, group: &str) -> Result<Offsets, Failure> {
     Ok(committed.collect())
 }
 
-/// As [`committed`], of a group that must have committed something.
+/// Like [`committed`], but fails if the group has no committed offsets.
 pub async fn committed_by(admin: &Admin, group: &str) -> Result<Offsets, Failure> {
     let offsets = committed(admin, group).await?;
     match offsets.is_empty() {
@@ -56,8 +57,8 @@ async fn no_commit(admin: &Admin, group: &str) -> Result<Failure, Failure> {
     Ok(Failure::not_found(message).hint("select the topics to set offsets for with --topic TOPIC"))
 }
 
-/// The partitions that are meant. A topic that is named counts with all of its partitions, also those for which the
-/// group has committed nothing; if none is named, the group stays out of where it has never been.
+/// Returns the selected partitions. A named topic includes all its partitions, even those without a
+/// committed offset. Without a filter, only partitions with a committed offset are selected.
 pub async fn partitions(
     admin: &Admin,
     group: &str,
@@ -73,7 +74,8 @@ pub async fn partitions(
     }
 }
 
-/// Those that are meant. Whoever names one that is not there has mistyped it.
+/// Keeps the offsets that the filter selects. Fails if it names a topic or partition without one,
+/// which is probably a typo.
 pub fn narrowed(mut offsets: Offsets, narrow: &Narrow) -> Result<Offsets, Failure> {
     if let Some(missing) = narrow.missing(offsets.keys()) {
         let message = format!("there is no offset for {missing}");
@@ -97,7 +99,7 @@ async fn named(admin: &Admin, narrow: &Narrow) -> Result<Partitions, Failure> {
     Ok(named)
 }
 
-/// One for each partition.
+/// Builds one plan row for each selected partition.
 pub async fn rows(
     admin: &Admin,
     meant: Partitions,
@@ -110,7 +112,7 @@ pub async fn rows(
         partitions.map(|at| (topic.name.clone(), at.index))
     });
     let there: Vec<(String, i32)> = there.filter(|key| meant.contains(key)).collect();
-    // The end comes first: a record that arrives in between is then not skipped.
+    // The end offsets are fetched first, so that a record that arrives meanwhile is not skipped.
     let ends = offsets(admin, &there, OffsetAt::End).await?;
     if let Target::Alike(destination) = target {
         let checked = destination.check(ends.values().copied());
@@ -127,7 +129,7 @@ pub async fn rows(
         let log = starts.get(&key).zip(ends.get(&key));
         let log = log.map(|(start, end)| Log {
             start: *start,
-            // Records may have been deleted up to beyond the end that we know.
+            // Since the end was fetched, deletions may have moved the start beyond it.
             end: *end.max(start),
         });
         let committed = committed.get(&key).copied();

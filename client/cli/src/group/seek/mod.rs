@@ -1,7 +1,7 @@
-//! `logctl group seek`: moves a group to other records.
+//! `logctl group seek`: resets a group's committed offsets.
 //!
-//! Promise: without `--execute` nothing changes. With it, all partitions are moved at once, or the output names those
-//! that were not. A group with members is never moved.
+//! Without `--execute` nothing changes. With it, all partitions are committed together, and the
+//! output names any that failed. A group with members is never changed.
 
 mod look;
 mod plan;
@@ -78,12 +78,12 @@ pub(super) async fn run(context: &Context, mut options: Options) -> Result<Exit,
         options.to = Some(Destination::End);
     }
     let (id, narrow) = (&options.group, &options.narrow);
-    // Before anybody is asked: a file that cannot be used is none of the brokers' business.
+    // Read the file before connecting, so that an invalid file fails without any request.
     let saved = options.to_file.as_ref();
     let saved = saved.map(|path| saved::read(path, id)).transpose()?;
     let admin = context.connect().await?.admin();
     if options.export && !options.says_where() {
-        // Asks no partition's leader: offsets can be saved on a bad day.
+        // This contacts no partition leader, so offsets can be exported during an outage.
         let committed = look::committed_by(&admin, id).await?;
         let offsets = look::narrowed(committed, narrow)?;
         context.out.show(&Exported::new(id, offsets))?;
@@ -172,7 +172,7 @@ async fn check_file_rows(
     Ok(())
 }
 
-/// A new name may be what is wanted, or a typing mistake.
+/// Returns a note that the group does not exist yet, which may be intended or a typo.
 async fn would_be_new(admin: &Admin, id: &str) -> String {
     let groups = admin.list_groups().await.unwrap_or_default();
     let new = format!("group {id:?} does not exist yet");

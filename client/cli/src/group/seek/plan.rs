@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::saved::Offsets;
 
-/// All of them.
+/// The planned offset change of every selected partition.
 #[derive(Debug, Serialize)]
 pub struct Plan {
     pub group: String,
@@ -22,14 +22,14 @@ impl Plan {
         self.partitions.iter().all(|row| row.new_offset.is_none())
     }
 
-    /// Where the group would be.
+    /// The offsets that the group would have after the seek.
     pub fn offsets(self) -> Offsets {
         let rows = self.partitions.into_iter();
         rows.filter_map(|row| Some(((row.topic, row.partition), row.new_offset?)))
             .collect()
     }
 
-    /// Says what became of it.
+    /// Marks each planned row as moved, or as failed if the broker refused it.
     pub fn settle(&mut self, refused: &[RefusedOffset]) {
         let refused = refused.iter();
         let refused = refused.map(|at| ((at.topic.as_str(), at.partition), at.code));
@@ -90,7 +90,7 @@ mod tests {
         Row::new(("t".to_owned(), 0), committed, LOG, wanted)
     }
 
-    /// Offset, skipped, repeated.
+    /// Returns the new offset, and the numbers of skipped and repeated records.
     fn seen(committed: i64, wanted: ResetTarget) -> (i64, i64, i64) {
         let row = row(Some(committed), wanted);
         assert_eq!(row.status, Status::Planned);
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(seen(150, ResetTarget::By(10)), (160, 10, 0));
         assert_eq!(seen(150, ResetTarget::By(-10)), (140, 0, 10));
         assert_eq!(seen(150, ResetTarget::Since(Some(120))), (120, 0, 30));
-        // Records that expired unread are not skipped by this.
+        // Records that expired unread do not count as skipped.
         assert_eq!(seen(20, ResetTarget::End), (200, 100, 0));
     }
 
@@ -126,7 +126,7 @@ mod tests {
             assert_eq!(row.new_offset, Some(offset), "{row:?}");
             assert!(row.note.as_ref().unwrap().contains(said), "{row:?}");
         }
-        // A record that came after the end was asked for.
+        // The record arrived after the end offset was fetched.
         assert_eq!(seen(150, ResetTarget::Since(Some(201))).0, 200);
     }
 

@@ -34,7 +34,7 @@ pub struct OffsetRow {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Layout {
     group: Option<usize>,
-    /// Those of [`COLUMNS`].
+    /// The indexes of [`COLUMNS`].
     columns: [usize; 3],
 }
 
@@ -176,7 +176,8 @@ impl CsvLine<'_> {
         Some(Layout { group, columns })
     }
 
-    /// In `orders,0,1,200`, the offset has a separator.
+    /// Whether a headerless row starts with a group. `orders,0,1,200` does not: its offset has a
+    /// thousands separator.
     fn begins_with_group(&self) -> bool {
         self.width() == 4 && integer(self.field(1)).is_none() && integer(self.field(2)).is_some()
     }
@@ -188,7 +189,8 @@ impl CsvLine<'_> {
             .all(|field| integer(field.trim_matches([' ', '"'])).is_none())
     }
 
-    /// Refuses a value that would be dropped, although it may say whose row this is or what its offset counts.
+    /// Rejects a value in an unknown column, because it might name the row's group or change the
+    /// meaning of its offset.
     fn check_other_columns(&self, layout: Layout, header: &CsvLine<'_>) -> Result<(), String> {
         let mut others =
             (0..self.width()).filter(|at| !layout.has(*at) && !self.field(*at).is_empty());

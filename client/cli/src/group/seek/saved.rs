@@ -1,7 +1,8 @@
-//! Offsets in a file: as `topic,partition,offset` or `group,topic,partition,offset`, which Kafka's own tools read and write too, and as the JSON of
-//! `logctl group describe`.
+//! Reads and writes offset files: CSV rows of `topic,partition,offset` or
+//! `group,topic,partition,offset`, which Kafka's tools also use, and the JSON of `logctl group
+//! describe`.
 //!
-//! Promise: what is written here can be read here. A line that makes no sense refuses the whole file.
+//! Every exported file can be read back. One invalid line rejects the whole file.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,14 +14,14 @@ use serde::{Deserialize, Serialize};
 
 use super::rows;
 
-/// Some hundred thousand partitions.
+/// Enough for several hundred thousand partitions.
 const BYTES_MAX: u64 = 64 << 20;
 
 const EXPECTED: &str = "expected lines `topic,partition,offset` or `group,topic,partition,offset`, or what `logctl group describe -o json` prints";
 
 pub type Offsets = BTreeMap<(String, i32), i64>;
 
-/// One group, as `group describe` has it among more.
+/// The fields that are needed from one group in the JSON of `group describe`.
 #[derive(Debug, Serialize, Deserialize)]
 struct Group {
     group: String,

@@ -10,17 +10,17 @@ use super::turn::{Intent, Peer};
 
 const PORT: u16 = 9644;
 
-/// The pages are lines from memory. The probes of the pod wait as long.
+/// The responses are single lines served from memory. The pod's probes use the same timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether this pod's broker serves clients; `None` if it does not answer.
+/// Whether this pod's broker serves clients. `None` if it does not respond.
 pub async fn is_serving() -> Option<bool> {
     let address = format!("localhost:{PORT}");
     let (_, phase) = probe(&address, "/readyz", TIMEOUT).await.ok()?;
     Some(phase == "ready")
 }
 
-/// Returns the intent that holds now. The broker logs a `reason` that is new.
+/// Publishes `intent`, and returns the one now in effect. The broker logs `reason` when it changes.
 pub async fn publish(intent: Intent, reason: &str) -> Result<Intent, String> {
     let url = Url::parse(&format!("http://localhost:{PORT}/stopz")).expect("the URL is valid");
     let request = Request {
@@ -56,7 +56,7 @@ pub async fn ask(broker: &api::Broker) -> Peer {
         is_alive: broker.alive,
         intent: match stated {
             Ok((StatusCode::OK, line)) => Intent::parse(&line),
-            // A broker without the page has no hook, and its readiness shows when it stops.
+            // A broker without `/stopz` has no hook. Its readiness shows when it stops.
             Ok((StatusCode::NOT_FOUND, _)) => Some(Intent::None),
             _ => None,
         },

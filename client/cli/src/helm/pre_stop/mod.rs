@@ -1,4 +1,5 @@
-//! The `preStop` hook of a broker's pod: it ends, and Kubernetes sends SIGTERM, once the cluster can do without that broker.
+//! The `preStop` hook of a broker's pod. It returns once the cluster can do without that broker,
+//! and Kubernetes then sends SIGTERM.
 //!
 //! Kubernetes stops a pod whose hook fails, so every failure here is a reason to wait. The deadline is the pod's grace period.
 //! docs/internals/rollouts.md has the design.
@@ -23,13 +24,15 @@ use super::release::RPC_PORT;
 use crate::operator::{Operator, Refused};
 use turn::{Intent, Peer};
 
-/// The least time between two looks. Up to as much is added at random, so that two pods do not give way to each other forever.
+/// The minimum time between two checks. Up to as much again is added as jitter, so that two pods do
+/// not yield to each other forever.
 const PAUSE_MS: u64 = 500;
 
-/// The hooks of pods that were deleted together start within this time. If one is later, they stop in turn.
+/// The hooks of pods that were deleted together start within this time. If one starts later, the
+/// pods stop one at a time.
 const GATHERING: Duration = Duration::from_secs(3);
 
-/// The liveness probe gives up on a silent broker after the same time.
+/// The liveness probe gives up on an unresponsive broker after the same time.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Longer than cluster DNS caches a name, so that a cache cannot hide an outage of DNS itself.
@@ -111,7 +114,8 @@ impl Stop {
         }
     }
 
-    /// Why the broker may stop, or why not. A moment's wait for other hooks has no reason.
+    /// Returns why the broker may stop, or as the error why it may not. The error is empty during a
+    /// brief wait for other hooks.
     async fn attempt(&mut self) -> Result<&'static str, String> {
         if self.intent == Intent::Together {
             let have_seen = turn::all_have_seen(&self.peers().await);

@@ -1,7 +1,8 @@
-//! Which of the terminating pods stops next. Pure.
+//! Decides which of the terminating pods stops next. Pure.
 //!
-//! Invariant: a pod publishes `Leaving` before the look on which it stops, and counts on no peer that has published it.
-//! So of two pods that need each other, at least one sees the other, and stays.
+//! Invariant: a pod publishes `Leaving` before its final check, and never counts on a peer that has
+//! published `Leaving`. Of two pods that need each other, at least one therefore sees the other's
+//! intent and stays.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +11,9 @@ use std::collections::BTreeSet;
 pub enum Intent {
     /// The pod is not terminating.
     None,
-    /// It waits, and every broker has been alive since it began to.
+    /// The pod is waiting to stop, and every broker has been alive since it began to wait.
     Asked,
-    /// It waits, and a broker has been away meanwhile.
+    /// The pod is waiting to stop, and some broker has been down during the wait.
     Held,
     Leaving,
     /// All pods were deleted at once, which no rollout does.
@@ -45,11 +46,11 @@ impl Intent {
 #[derive(Clone, Copy, Debug)]
 pub struct Peer {
     pub node_id: i32,
-    /// In the view of this pod's broker.
+    /// Whether this pod's broker considers it alive.
     pub is_alive: bool,
-    /// Absent if its admin port does not answer.
+    /// `None` if its admin port does not respond.
     pub intent: Option<Intent>,
-    /// By its own account, it serves clients and has caught up since its start.
+    /// Whether it reports that it serves clients and has caught up since its start.
     pub is_ready: bool,
 }
 
@@ -69,7 +70,7 @@ pub fn staying(peers: &[Peer]) -> BTreeSet<i32> {
         .collect()
 }
 
-/// The intent of a pod that goes on waiting.
+/// The next intent of a pod that continues to wait.
 pub fn while_waiting(own: Intent, peers: &[Peer]) -> Intent {
     let says = |intent| move |peer: &Peer| peer.intent == Some(intent);
     let is_whole = own == Intent::Asked && peers.iter().all(|peer| peer.is_alive);
@@ -85,7 +86,8 @@ pub fn while_waiting(own: Intent, peers: &[Peer]) -> Intent {
     }
 }
 
-/// A pod that left before a peer had seen `Together` would make that peer wait for its return.
+/// Whether no peer still has to see `Together`. A pod that left earlier would make that peer wait
+/// for its return.
 pub fn all_have_seen(peers: &[Peer]) -> bool {
     let waits = |peer: &Peer| {
         matches!(

@@ -57,7 +57,7 @@ impl Input {
                 break;
             }
             let at_line = |why: &str| format!("line {number}: {why}");
-            // Decoding each line also drops the marks of concatenated files.
+            // Decoding each line separately also drops the byte order marks of concatenated files.
             let line = Text::decode(&bytes).lossy();
             let line = line.trim_end();
             let has_credential = || {

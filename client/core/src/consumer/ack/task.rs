@@ -1,4 +1,5 @@
-//! The background task of an acknowledging consumer: fetches, commits, and hands partitions over once they are drained.
+//! The background task of an acknowledging consumer. It fetches, commits, and releases revoked
+//! partitions once they are drained.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -115,7 +116,7 @@ impl Task {
         }
     }
 
-    /// Does what is due, and returns when to look again.
+    /// Runs the timers that are due, and returns the next wake-up time.
     fn on_time(&mut self, now: Instant) -> Instant {
         self.poll_at.take_if(|at| *at <= now);
         if self.stalled.1 <= now {

@@ -21,7 +21,7 @@ pub(super) struct Window {
     /// The offsets of the delivered records, from the oldest unacknowledged one on. `None` is acknowledged.
     pending: VecDeque<Option<i64>>,
     first_sequence: u64,
-    /// Dropped without an acknowledgement.
+    /// The records that were dropped without an acknowledgement, and await redelivery.
     returned: BTreeMap<u64, DeliveredRecord>,
     /// The number of records that the application holds.
     in_flight: usize,
@@ -54,7 +54,8 @@ impl Window {
         });
     }
 
-    /// Delivers returned records first, and none that lies `span` records or more after the oldest unacknowledged one.
+    /// Delivers requeued records first, and none that lies `max_pending` records or more after the
+    /// oldest unacknowledged one.
     pub fn take(&mut self, span: usize) -> Option<DeliveredRecord> {
         let delivered = match self.returned.pop_first() {
             Some((_, returned)) => DeliveredRecord {

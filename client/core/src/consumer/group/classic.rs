@@ -71,7 +71,8 @@ pub(super) async fn leave(membership: &Membership, member_id: &str) -> Result<()
     coordinator.check(response.error_code)
 }
 
-/// Hands a generation's partitions to the consumer. Returns when the member must rejoin, and may.
+/// Publishes a generation's partitions to the consumer. Returns when the member must rejoin and has
+/// released the partitions that it has to.
 async fn follow(
     membership: &Membership,
     generation: Generation,

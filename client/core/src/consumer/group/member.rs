@@ -77,7 +77,7 @@ pub struct GroupConsumer {
     /// The background task, from the first poll on.
     session_task: JoinSet<ConsumeError>,
     has_started: bool,
-    /// Rejoining would fence the successor in turn.
+    /// The error that fenced this member. It never rejoins, because that would fence its successor.
     fenced: Option<ConsumeError>,
     assignment: watch::Receiver<Assignment>,
     /// Whether `assignment` may differ from the fetcher's partitions.

@@ -90,7 +90,7 @@ pub(super) struct Prefetch {
     /// The limit for buffered and granted records together.
     window: usize,
     buffered: VecDeque<BufferedRecord>,
-    /// By broker, for its fetch in flight.
+    /// The number of records granted to each broker's fetch in flight.
     granted: BTreeMap<i32, usize>,
     /// The brokers that wait for a grant, in order.
     waiting: VecDeque<i32>,

@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::error::ConsumeError;
 use crate::record::ConsumedRecord;
 
-/// With its value on the wire.
+/// The discriminants are the protocol's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AcknowledgeType {
     Gap = 0,
@@ -28,7 +28,8 @@ pub(super) struct Acknowledgement {
     pub offset: i64,
     pub kind: AcknowledgeType,
     pub confirm: Option<oneshot::Sender<ErrorCode>>,
-    /// How many of its partition may share a request with it, itself included.
+    /// The most acknowledgements of its partition that may be sent in one request with it, itself
+    /// included.
     pub together_max: usize,
 }
 

@@ -134,9 +134,9 @@ struct Session<'a> {
     context: &'a MemberContext,
     connections: DedicatedConnections,
     broker: i32,
-    /// Of the next request.
+    /// The session epoch of the next request.
     epoch: i32,
-    /// As the broker has them.
+    /// The partitions in the broker's session.
     partitions: Partitions,
     pending: Vec<Acknowledgement>,
     /// Each record that is not acknowledged has a clone.
@@ -486,7 +486,7 @@ fn confirm(sent: Vec<Acknowledgement>, response: &ShareFetchResponse) -> Vec<Ack
                 ..acknowledgement
             });
         }
-        // Nobody may be waiting.
+        // The receiver may have been dropped.
         let _ = acknowledgement.confirm?.send(code);
         None
     });

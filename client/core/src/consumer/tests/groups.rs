@@ -10,7 +10,7 @@ use super::world::{Part, World};
 use super::{A_WHILE, PATIENCE, insist, read, soon};
 use crate::{GroupConsumer, GroupConsumerBuilder, OffsetAt};
 
-/// A member beats five times in it.
+/// A member sends five heartbeats in this time.
 const SESSION: Duration = Duration::from_secs(3);
 
 const fn part(end: i64) -> Part {
@@ -24,7 +24,7 @@ async fn member(world: &World) -> GroupConsumerBuilder {
     member.max_wait(Duration::from_millis(10))
 }
 
-/// Becomes a member and finds out where "t" ends.
+/// Joins the group and resolves the end offset of "t".
 async fn reads_nothing(member: &mut GroupConsumer) {
     soon(async {
         while member.position("t", 0).is_none() {
@@ -35,7 +35,7 @@ async fn reads_nothing(member: &mut GroupConsumer) {
     .await;
 }
 
-/// The next records, after the member has heard that the group comes together anew.
+/// Triggers a rebalance, and returns the offsets of the records that follow it.
 async fn read_after_rebalance(world: &World, member: &mut GroupConsumer) -> Vec<i64> {
     world.now().rebalances = true;
     world.hears(1, ApiKey::Heartbeat).await;
@@ -79,7 +79,7 @@ async fn a_group_without_a_commit_is_rewound_to_where_it_began() {
     for generation in 2..4 {
         member.rewind().await.expect("the group answers");
         assert_eq!(read(member.next_batch()).await[0], 100);
-        // The next generation begins at the end, and is rewound as far.
+        // The next generation starts at the end, and is rewound to the same offset.
         world.now().rebalances = true;
         soon(async {
             while world.now().generation < generation {
@@ -88,7 +88,7 @@ async fn a_group_without_a_commit_is_rewound_to_where_it_began() {
         })
         .await;
     }
-    // Also if that generation is over before it has got anything.
+    // The same holds if that generation ends before it has returned a record.
     member.rewind().await.expect("the group answers");
     assert_eq!(read_after_rebalance(&world, &mut member).await[0], 100);
 }
@@ -127,12 +127,12 @@ async fn a_transaction_does_not_outlive_the_generation_that_it_read_in() {
     assert_eq!(read(member.next_batch()).await.len(), 10);
     let done = member.commit_within(within.0, within.1).await;
     done.expect("the whole transaction is of this generation");
-    // What was committed is not missed.
+    // Committed records need no rewind.
     world.set(0, part(20));
     assert_eq!(read_after_rebalance(&world, member).await[0], 10);
     let done = member.commit_within(within.0, within.1).await;
     done.expect("nothing was lost in between");
-    // One that was given up before a rebalance has no part in the next.
+    // A transaction that failed before a rebalance does not affect the next one.
     world.set(0, part(30));
     assert_eq!(read(member.next_batch()).await[0], 20);
     let refusal = (ErrorCode::IllegalGeneration, 1);
@@ -184,7 +184,7 @@ async fn a_session_depends_on_no_other_broker_than_the_coordinator() {
         world.hears(2, ApiKey::Heartbeat).await;
     }
     assert_eq!(world.count(1, ApiKey::FindCoordinator), asked);
-    // When it fails, there is another.
+    // When the coordinator fails, the member finds its successor.
     world.now().silent = [2].into();
     world.now().coordinator = 1;
     world.hears(1, ApiKey::Heartbeat).await;

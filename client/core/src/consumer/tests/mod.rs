@@ -1,4 +1,4 @@
-//! Readers and members of groups, with a cluster that has bad days on demand.
+//! Tests of consumers and group members against a mock cluster with injected faults.
 
 mod groups;
 mod reading;
@@ -9,10 +9,11 @@ use std::time::Duration;
 use crate::error::ConsumeError;
 use crate::record::ConsumedRecord;
 
-/// Long enough for any answer, so that a test does not hang.
+/// Only keeps a broken test from hanging.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long a test looks for what must not come. The machine may be slow; then it looks too little.
+/// How long a test waits to see that something does not happen. On a slow machine that proves less,
+/// but does not fail.
 const A_WHILE: Duration = Duration::from_millis(200);
 
 pub(super) fn record(offset: i64) -> ConsumedRecord {
@@ -38,7 +39,8 @@ async fn read(next: impl Future<Output = Result<Vec<ConsumedRecord>, ConsumeErro
     records.iter().map(|record| record.offset).collect()
 }
 
-/// Asks with little patience, again and again, as callers do who have something else to look at.
+/// Polls with a short timeout until the call completes, like a caller that also waits for other
+/// events.
 macro_rules! insist {
     ($next:expr) => {
         async {

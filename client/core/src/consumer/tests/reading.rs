@@ -1,4 +1,4 @@
-//! Partitions of one's own choice.
+//! Consumers with manually assigned partitions.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ async fn records_come_once_when_a_leader_changes_behind_a_finished_fetch() {
     assert_eq!(seen, (10..30).collect::<Vec<i64>>());
 }
 
-/// Errors come from time to time, and the others go on.
+/// Returns the size of the next batch, ignoring the errors of other partitions.
 async fn read_past_errors(consumer: &mut Consumer) -> usize {
     let records = async {
         loop {
@@ -150,7 +150,7 @@ async fn short_waits_are_enough_when_a_broker_vanishes() {
     let client = world.client(PATIENCE).await;
     let mut consumer = reader(&client, &[StartAt::Start]);
     assert_eq!(read(consumer.next_batch()).await.len(), 10);
-    // The one that the client has asked for metadata so far does not say that another leads.
+    // The broker that has served the metadata so far hangs, so it does not report the new leader.
     world.now().silent.insert(1);
     world.set(0, part(3, 20));
     assert_eq!(read(insist!(consumer.next_batch())).await[0], 10);

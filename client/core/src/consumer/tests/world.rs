@@ -1,4 +1,4 @@
-//! A cluster of a test's own making: brokers that answer as the test says, slowly, with errors, or not at all.
+//! A mock cluster, whose brokers a test can make respond slowly, with errors, or not at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,7 @@ use crate::{Client, RetryPolicy};
 /// The group's only member.
 const MEMBER: &str = "member";
 
-/// A partition whose records carry nothing.
+/// A partition whose records are empty.
 #[derive(Clone, Copy, Debug)]
 pub struct Part {
     pub leader: Option<i32>,
@@ -37,20 +37,20 @@ pub struct State {
     pub committed_epoch: i32,
     /// The offsets at which the leader epochs 1, 2 and so on begin, in every partition.
     pub epoch_starts: Vec<i64>,
-    /// Brokers that take questions and answer none.
+    /// The brokers that receive requests and never respond.
     pub silent: BTreeSet<i32>,
-    /// What is answered instead, to so many questions of an API.
+    /// For each API, an error code and the number of requests that get it.
     pub refused: BTreeMap<ApiKey, (ErrorCode, usize)>,
-    /// How long an answer takes.
+    /// The delay before each response.
     pub delay: Duration,
     /// The broker that coordinates groups.
     pub coordinator: i32,
     pub generation: i32,
-    /// The member is asked to join again.
+    /// Whether heartbeats tell the member to rejoin.
     pub rebalances: bool,
-    /// Partitions with which a fetch has begun.
+    /// The partitions that have been first in a Fetch request.
     pub first: BTreeSet<i32>,
-    /// Who was asked what.
+    /// The broker and the API of every request so far.
     pub asked: Vec<(i32, ApiKey)>,
     /// A broker that the others omit, and the old state from which it responds.
     deposed: Option<(i32, Box<State>)>,
@@ -59,12 +59,12 @@ pub struct State {
 #[derive(Clone, Debug)]
 pub struct World {
     state: Arc<Mutex<State>>,
-    /// Of the brokers 1, 2 and so on.
+    /// The ports of brokers 1, 2 and so on.
     ports: Arc<[u16]>,
 }
 
 impl World {
-    /// So many brokers and the topic "t", with these partitions.
+    /// Starts this many brokers, with the topic "t" and these partitions.
     pub async fn start(brokers: usize, partitions: &[Part]) -> World {
         let mut listeners = Vec::new();
         for _ in 0..brokers {
@@ -93,7 +93,7 @@ impl World {
         world
     }
 
-    /// A client that knows the first broker, and repeats what fails for so long.
+    /// A client that bootstraps from the first broker, and retries for `retry_for`.
     pub async fn client(&self, patience: Duration) -> Client {
         let builder = Client::builder([format!("127.0.0.1:{}", self.ports[0])]);
         let client = builder.retry(RetryPolicy::until(patience)).connect().await;
@@ -104,7 +104,7 @@ impl World {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The partition `t/index` gets records, or another leader.
+    /// Sets the leader and end offset of the partition `t/index`.
     pub fn set(&self, index: usize, part: Part) {
         self.now().topics.get_mut("t").expect("it is there")[index] = part;
     }
@@ -120,7 +120,7 @@ impl World {
         all.iter().filter(|asked| **asked == (node, api)).count()
     }
 
-    /// Waits until a broker was asked this once more.
+    /// Waits until a broker receives another request of this API.
     pub async fn hears(&self, node: i32, api: ApiKey) {
         let before = self.count(node, api);
         soon(async {

@@ -51,7 +51,7 @@ pub(in crate::formats) fn decode(
 struct Datum<'a> {
     types: &'a [Type],
     kind: &'a Kind,
-    /// The objects and arrays around it.
+    /// The number of enclosing objects and arrays.
     depth: usize,
     out: &'a mut Vec<u8>,
 }

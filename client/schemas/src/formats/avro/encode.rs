@@ -85,13 +85,15 @@ fn write_root(
     }
 }
 
-/// What was seen in JSON that was read in logctl's form.
+/// Evidence, collected while reading JSON in logctl's form, that it may be in the standard form
+/// instead.
 #[derive(Clone, Copy, Default)]
 struct Signs {
     /// A string or a union that the standard form may read as another value.
     has_ambiguous_value: bool,
-    /// A decimal with a point and all digits of its scale, as decoding writes it. The bytes of fewer than one in 100,000
-    /// numbers spell such a text, so it is doubted only beside another sign.
+    /// A decimal with a point and all digits of its scale, as decoding writes it. The bytes of
+    /// fewer than one in 100,000 numbers spell such a text, so it counts as ambiguous only together
+    /// with `has_optional_tag`.
     has_printed_decimal: bool,
     /// `{"TYPE": value}` for an optional value, which only the standard form requires.
     has_optional_tag: bool,
@@ -125,7 +127,7 @@ impl From<String> for Mismatch {
 
 #[derive(Clone, Copy, Default)]
 struct Context {
-    /// Also counts unions.
+    /// The nesting depth, which also counts unions.
     depth: usize,
     /// A schema's default has bytes as Latin-1, also those of a decimal.
     is_default: bool,

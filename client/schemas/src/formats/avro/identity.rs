@@ -77,7 +77,7 @@ pub(in crate::formats) fn as_java_prints(
     Ok(to_text(&json))
 }
 
-/// Registries store hashes of the first two, so those must not change.
+/// Registries store hashes of the first two forms, so those must not change.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Form {
     #[default]

@@ -32,7 +32,8 @@ pub(super) fn define_at_first_use(root: &mut Json) -> Result<(), String> {
 
 #[derive(Default)]
 struct Inliner {
-    /// The types inside each are only named. It is null once it has been inserted.
+    /// The extracted definitions, in which nested types are only named. An entry becomes null once
+    /// it has been inserted.
     definitions: Vec<Json>,
     indexes: HashMap<String, usize>,
     /// Whether a name means a type without a namespace that is defined already, rather than a later one in its own namespace.

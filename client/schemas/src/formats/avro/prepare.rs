@@ -23,11 +23,12 @@ const CONTAINED_RECORDS_MAX: u64 = 500_000;
 
 #[derive(Default)]
 pub(super) struct Preparation {
-    /// By the record's full name and the field's name. That of an enum has an empty field name.
+    /// Keyed by the record's full name and the field's name. An enum's default has an empty field
+    /// name.
     pub defaults: HashMap<(String, String), Value>,
-    /// Of named types and fields, with the same keys.
+    /// The aliases of named types and fields, with the same keys.
     aliases: HashMap<(String, String), Value>,
-    /// A long namespace is copied for each name in it.
+    /// The total size of all full names. A long namespace is copied for each name in it.
     name_bytes: usize,
     /// Each named type, with the named types of its fields.
     contents: HashMap<String, Vec<String>>,
@@ -58,7 +59,8 @@ impl Preparation {
         }
     }
 
-    /// As the schema spells them. `field` is empty for those of the type.
+    /// Returns the aliases as the schema spells them. `field` is empty for those of the type
+    /// itself.
     pub fn aliases(&self, name: &str, field: &str) -> Vec<String> {
         let mut names = Vec::new();
         if let Some(Value::Array(aliases)) = self.aliases.get(&(name.to_owned(), field.to_owned()))

@@ -1,8 +1,9 @@
 //! Proves that a reader's schema accepts every value that a writer's allows.
 //!
-//! A goal compares one of the reader's subschemas with a [`Writer`]. Ignoring a keyword is safe for the writer, but not
-//! for the reader. There are two exceptions, which Confluent's registry also makes: the branches of the reader's `oneOf`
-//! are taken not to overlap, and a required property with a default may be missing.
+//! A goal compares one of the reader's subschemas with a [`WriterValues`]. Ignoring a keyword is
+//! safe for the writer, but not for the reader. There are two exceptions, which Confluent's
+//! registry also makes: the branches of the reader's `oneOf` are assumed not to overlap, and a
+//! required property with a default may be missing.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -15,11 +16,11 @@ use super::subschemas::{Role, Subschema, Subschemas};
 // These goals compare a subschema with a writer.
 /// The subschema accepts all of the writer's values.
 const ACCEPTS: u8 = 0;
-/// Its parts and its own keywords do.
+/// Its parts and its own keywords accept them.
 const PARTS: u8 = 1;
-/// Its own keywords do, without a look at the writer's branches.
+/// Its own keywords accept them, without considering the writer's branches.
 const KEYWORDS: u8 = 2;
-/// Its own keywords do, for each of the writer's branches or types.
+/// Its own keywords accept them, for each of the writer's branches or types.
 const CASES: u8 = 3;
 
 // These goals compare two subschemas.
@@ -53,7 +54,8 @@ struct Writer {
 
 #[derive(Default)]
 struct Rules<'a> {
-    /// They are numbered as one table, because `not` swaps reader and writer.
+    /// The reader's and the writer's subschemas. They are numbered as one table, because `not`
+    /// swaps reader and writer.
     tables: [&'a [Subschema]; 2],
     writers: Vec<Rc<Writer>>,
     indexes: HashMap<Rc<Writer>, usize>,

@@ -1,4 +1,5 @@
-//! Bounds the work of a validation beforehand, for a process that cannot end to stop the validator.
+//! Bounds the work of a validation beforehand. The validator cannot be interrupted, and a broker
+//! cannot exit to stop it.
 
 use super::super::json::Json;
 use super::subschemas::{Role, Subschemas};
@@ -39,7 +40,8 @@ pub(in crate::formats) fn check_cost(schema: &Schema, json: &[u8]) -> Result<(),
         .iter()
         .map(|other| &other.text)
         .chain([&text]);
-    // Their targets depend on the way to them, which the table does not know.
+    // The target of a dynamic reference depends on the evaluation path, which the table does not
+    // record.
     if texts.any(|text| text.contains("$dynamicRef") || text.contains("$recursiveRef")) {
         return too_complex("the schema has dynamic references");
     }

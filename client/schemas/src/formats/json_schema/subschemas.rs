@@ -289,7 +289,7 @@ impl<'a> Builder<'a> {
             ("type", _) => self.table[index].types &= named_types(std::slice::from_ref(value))?,
             ("const", _) => self.restrict(index, std::slice::from_ref(value)),
             ("enum", Json::Array(values)) => self.restrict(index, values),
-            // Draft 3 has the first of these, and draft 4 the others.
+            // A boolean `required` is from draft 3, and the boolean bounds are from draft 4.
             ("required" | "exclusiveMinimum" | "exclusiveMaximum", Json::Bool(_)) => {}
             ("required", _) => self.table[index].required = sorted(strings(value)?),
             ("pattern", _) => self.add_bound(index, "pattern", value.as_str()?, STRING),

@@ -55,7 +55,7 @@ fn is_valid_map_entry(entry: &MessageDescriptor) -> bool {
 struct ParsedFile {
     name: String,
     public_imports: Vec<String>,
-    /// Until the compiler takes it.
+    /// `None` once the compiler has taken it.
     file: Option<FileDescriptorProto>,
 }
 

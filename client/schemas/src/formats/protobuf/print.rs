@@ -62,7 +62,7 @@ struct Printer {
     options: OptionPrinter,
     out: String,
     depth: usize,
-    /// The first one. Nothing is printed after it.
+    /// The first error. Nothing is printed after it.
     error: Option<String>,
 }
 

@@ -8,7 +8,7 @@ use super::super::sorting::order;
 use super::descriptor::qualified;
 use crate::limits::{DEPTH_MAX, FULL_NAME_BYTES_MAX, QUALIFIED_NAME_BYTES_MAX, REFERENCES_MAX};
 
-/// Leaves room for the built-in files.
+/// Higher than the limit on references, to allow for the built-in files.
 const IMPORTS_MAX: usize = 2 * REFERENCES_MAX;
 
 /// Reserved ranges and extension ranges of one message or enum. The library compares each with each field.
